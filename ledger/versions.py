@@ -28,8 +28,8 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""The rules of each supported version. No rule may read this, because nodes that run different
-software have different entries."""
+"""Maps each rules version that this software supports to its rules. No ledger rule may read this
+mapping, because it differs between nodes that run different software."""
 
 
 def rule_set(version: int) -> RuleSet:

@@ -39,7 +39,7 @@ from ledger.supply.events.wellformed import check_capture, check_product, check_
 Ordered = TypeVar("Ordered", bytes, str)
 
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
-"""The grounds for reading records that require the access to name its consent or emergency."""
+"""A logged read on one of these grounds must give the id of the consent or emergency behind it."""
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PLR0915 - one match

@@ -25,8 +25,8 @@ class FairBudget:
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
-        """Returns a budget of `total` units in which each party has already used one unit for every
-        time that it appears in `owners`."""
+        """Returns a budget of size `total` that is already partly used. `owners` has one element
+        for each unit in use, which is the party that uses it."""
         budget = cls(total)
         for owner in owners:
             budget.take((owner,), 1)

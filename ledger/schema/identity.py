@@ -61,8 +61,9 @@ class KeyRotate(Record, frozen=True, tag="key.rotate"):
 class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
     """Replaces an organization's encryption key.
 
-    All category keys are retired immediately. Those created during the next `overlap_ms` may still
-    be sealed to the old key, so they are retired when that period ends.
+    This immediately retires all category keys. Category keys created during the next `overlap_ms`
+    may still be sealed to the organization's old key, so they too are retired when that period
+    ends.
 
     Sender: an administrator.
     """
@@ -140,8 +141,8 @@ class OrganizationKeyEntry(Record, frozen=True):
 
     number: Unsigned
     chosen_by: PrincipalId | None = None
-    """The administrator who chose the key. Within its first hour, only a different administrator
-    may replace the key, and nobody may if this is None."""
+    """The administrator who chose the key. In the key's first hour, only another administrator may
+    replace it. None, as for a key from such an early replacement, means that nobody may."""
 
 
 class RestoreEntry(Record, frozen=True):

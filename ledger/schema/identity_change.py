@@ -31,12 +31,13 @@ class Signer(Record, frozen=True):
 
 
 Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
-"""The staff who last changed a Patient's name or birth date, with the times, oldest first."""
+"""The latest edits of a patient's name or birth date (who made each and when), oldest first."""
 
 
 class PatientJoin(Record, frozen=True, tag="patient.join"):
     """Proposes a join: the hospital's records about a patient without keys move to `into`, the id
-    on the same person's card. That person must permit `actor`, the proposer, to read for treatment.
+    on that person's card. The proposer, `actor`, must be allowed to read the records of `into`
+    for treatment.
 
     Sender: the gateway of the patient's hospital, after it has compared both ids' details.
     """
@@ -66,7 +67,7 @@ class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
     Sender: a patient concerned or their guardian (to object), or the proposer or a privacy officer
     (to withdraw). Any staff of the hospital can withdraw a change that is no longer permitted.
 
-    First keys that already work are withdrawn only once two people have sent this action: a privacy
+    To withdraw a patient's provisional keys, two people must each send this action: a privacy
     officer, and another officer or a clinician or administrator of the hospital.
     """
 
@@ -78,7 +79,8 @@ class IdentityOverrule(Record, frozen=True, tag="identity.overrule"):
 
     Within 30 days of the objection, this also resumes the change and restarts its waiting period.
 
-    Sender: an auditor with a wallet, of a regulator or of another treating organization.
+    Sender: an auditor with a wallet, of a regulator or of a treating organization other than the
+    one that proposed the change.
     """
 
     change: CaseId
@@ -122,8 +124,9 @@ class IdentityChangeEntry(Record, frozen=True):
     - `agreed`: the ids of the patients who have agreed to the change
     - `signing_key`, `encryption_key`: the patient's new keys, for first keys or a key recovery
     - `records`: the records that a separation moves to the second id
-    - `due_ms`: the next deadline. Depending on the status, it ends the time to approve, the waiting
-      period, the time to resume after an objection, or a merge's ban on first keys
+    - `due_ms`: the deadline for approval (status `proposed`), the end of the waiting period
+      (`waiting`), or the deadline for resuming the change (`objected`). After a merge, it is the
+      time until which the patients cannot get first keys
     - `objected_by`: the patient who objected, in person or through a guardian
     - `withdrawal`: the first person who asked to withdraw provisional keys, which takes two people
     """

@@ -50,9 +50,9 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 class RecordMove(Record, frozen=True, tag="record.move"):
     """Erases the original of a record that a separation or join moves to another patient.
 
-    `change` must be complete, and the author must have copied all versions, up to `version`, to the
-    new record `to`. `access` is a logged read of the record by the change's proposer, who must
-    still be permitted to read it.
+    The identity change `change` must be complete, and the author must have copied all versions, up
+    to `version`, to the new record `to`. `access` is a logged read of the record by the change's
+    proposer, who must still be permitted to read it.
 
     Sender: the gateway of the author's organization.
     """

@@ -20,7 +20,7 @@ HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
 """A hard limit on one organization's unreviewed emergencies. Unlike the policy `emergencies_max`,
-it also counts those opened by clinicians who have since been blocked."""
+it also counts those opened by clinicians whose keys an administrator has since blocked."""
 
 
 class Policies(Record, frozen=True):
@@ -32,7 +32,7 @@ class Policies(Record, frozen=True):
     - `clinician_emergencies_max`: each clinician's share of that limit
     - `emergency_surge`: how many emergencies within `emergency_surge_ms` raise an alert
     - `retention_ms`: how long organizations' records are protected from erasure, or 0
-    - `staff_accesses_max`: how many recent reads by each organization's staff stay indexed
+    - `staff_accesses_max`: how many of its staff's latest reads each organization can list
     """
 
     treating_roles: Annotated[tuple[Role, ...], Meta(max_length=8)] = ("clinic", "hospital")
@@ -59,8 +59,8 @@ class VotingRules(Record, frozen=True):
 
 
 class SupplyPolicies(Record, frozen=True):
-    """Supply chain policies. A shipment is overdue after `transit_ms`. An event may be dated up to
-    `future_ms` ahead of block time, and can be reversed for `undo_ms`."""
+    """Supply chain policies. By default, a shipment is overdue after `transit_ms`. An event may be
+    dated up to `future_ms` ahead of block time, and can be reversed within `undo_ms`."""
 
     transit_ms: Positive = 7 * DAY_MS
     future_ms: Unsigned = 10 * MINUTE_MS

@@ -75,7 +75,7 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
     Each organization can place one quarantine. The subject stays on hold until all are lifted.
 
     Sender: any staff, except devices, of the manufacturer, a regulator, the custodian or the named
-    receiver. The last two quarantine only their own stock of a lot or product.
+    receiver. For a lot or product, a custodian or receiver quarantines only its own stock.
     """
 
     subject: Item
@@ -84,7 +84,7 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
 
 
 class QuarantineRelease(Record, frozen=True, tag="quarantine.release"):
-    """Lifts the quarantine of `organization`, and the quality holds that its EPCIS events placed.
+    """Lifts the quarantine and any other quality holds that `organization` placed on `subject`.
 
     Sender: an administrator, auditor or clinician of that organization or of a regulator.
     """
@@ -160,8 +160,8 @@ QualityAction: TypeAlias = (
 class Ahead(Record, frozen=True):
     """A cursor in a recall's search for lots that were made from the recalled goods.
 
-    `position` is the index, in the recall's list of lots and products, of the one being searched.
-    `outcome` is the last lot found that was made from it, or "" if none has been found yet.
+    The search goes through the recall's list of lots and products, and `position` is the index of
+    the current one. `outcome` is the last lot found to be made from it, or "" if none yet.
     """
 
     position: Unsigned
@@ -170,7 +170,7 @@ class Ahead(Record, frozen=True):
 
 class RecallEntry(Record, frozen=True):
     """A recall. `lifted` means that it was closed as a mistake. `covered` counts its lots and
-    products so far. `ahead` is where the search for derived lots resumes, or None if it is done."""
+    products so far. `ahead` is where the search for lots made from them resumes (None if done)."""
 
     organization: MemberId
     scope: Annotated[tuple[ItemClass, ...], Meta(max_length=RECALLED_MAX)]
@@ -229,8 +229,8 @@ class SuspectEntry(Record, frozen=True):
     """A report that an item is suspect. It stays open until the manufacturer finds the item
     genuine.
 
-    `cleared` is how often the item had been found genuine when the report was filed. The report is
-    closed as soon as the item's current count (`SuspicionEntry`) is higher.
+    `cleared` is how many times the item had been found genuine before the report. The report is
+    closed once the item's `SuspicionEntry` counts more such findings than that.
     """
 
     organization: MemberId

@@ -74,8 +74,8 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
 
 
 class RecordReseal(Record, frozen=True, tag="record.reseal"):
-    """Encrypts an old version of a now restricted record again, under the restricted `category`,
-    and erases the ciphertext `replaces`. The version keeps its author and time.
+    """Moves an earlier version of a record to the restricted `category`, after the record became
+    restricted. The version keeps its author and time. Its old ciphertext, `replaces`, is erased.
 
     Sender: the gateway of the author.
     """
@@ -166,12 +166,13 @@ class RecordEntry(Record, frozen=True):
 
 
 SCOPED_CATEGORIES_MAX: Final = 256
-"""The most categories for which one patient's key revocations and erasures are tracked
-separately."""
+"""The most categories in a patient's `ScopeEntry`. Beyond that, a key revocation retires the keys
+of all categories, and the erasure of a further category is rejected."""
 
 
 class CategoryScope(Record, frozen=True):
-    """Whether a category is erased, and the time up to which its keys are retired."""
+    """The status of one category of a patient's data: whether it is `erased`, and which keys are
+    retired. Only a category key created after `fresh_after_ms` can encrypt new records."""
 
     category: CategoryId
     fresh_after_ms: Milliseconds
@@ -181,8 +182,8 @@ class CategoryScope(Record, frozen=True):
 class ScopeEntry(Record, frozen=True):
     """Which of a patient's category keys are retired, and which of their data is erased.
 
-    A category key can encrypt new records only if it was created after `fresh_after_ms`, both here
-    and in its item of `categories`. `erased` blocks all reads and writes of the patient's data.
+    Only a category key created after `fresh_after_ms` can encrypt new records. `categories` may set
+    a later time per category. `erased` blocks all reads and writes of the patient's data.
     """
 
     fresh_after_ms: Milliseconds

@@ -65,7 +65,7 @@ class KeyChangeEntry(Record, frozen=True):
 
 
 class HeldKeysEntry(Record, frozen=True):
-    """The patients whose category keys were granted to a proxy's current key, oldest first."""
+    """The patients whose category keys a proxy got since its last key change, oldest first."""
 
     patients: Annotated[tuple[PrincipalId, ...], Meta(max_length=HELD_PATIENTS_MAX)]
 

@@ -74,9 +74,9 @@ class BlockedEntry(Record, frozen=True):
 class UnnamedEntry(Record, frozen=True):
     """The packs of a serialized lot that a member reported using without giving serial numbers.
 
-    `counted` is how many count toward the member's usage. It can be less than `dispensed` plus
-    `administered`, because one pack can be reported as both. All three numbers are in millionths of
-    a pack.
+    `counted` is how many of these packs are included in the member's usage. It can be less than
+    `dispensed` plus `administered`, because one pack can be reported as both. All three numbers are
+    in millionths of a pack.
     """
 
     dispensed: Unsigned

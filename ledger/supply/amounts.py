@@ -39,7 +39,7 @@ def total_of(count: int, unit: str) -> Amount | None:
 
 
 def totals_of(counts: Mapping[str, int]) -> Totals:
-    """Converts a mapping of units to millionths into one `Amount` per unit, sorted by unit."""
+    """Converts `counts`, each unit's quantity in millionths, to `Amount`s sorted by unit."""
     found = [total_of(counts[unit], unit) for unit in sorted(counts)]
     return tuple([each for each in found if each is not None])
 

@@ -1,7 +1,7 @@
 """Counts *blocked* goods: those with a quality hold on the item or on a container around it.
 
 Such holds are stored on items, so without these counts a stock list would have to read every pack.
-Each container lists the blocked part of its contents, and each member the blocked part of its lots.
+The state therefore keeps the blocked quantity of each lot, per container and per member.
 """
 
 from collections.abc import Iterable

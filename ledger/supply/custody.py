@@ -52,9 +52,10 @@ None if the ledger cannot tell. An element is None if there was no such exporter
 class Custody(NamedTuple):
     """An item's custody, status and quality holds.
 
-    `containers` lists the containers around it, innermost first. `outermost` is the last container,
-    or the item itself if it is unpacked, and `outer` is that one's state entry. `holds` (bit flags)
-    and `exposure_ms` (time out of temperature range) leave out the item's lot and contents.
+    `containers` lists the containers around it, innermost first. `outermost` is the last of them,
+    or the item itself if it is unpacked, and `outer` is the state entry of `outermost`. `holds`
+    (bit flags) and `exposure_ms` (time out of temperature range) include what the item inherits
+    from its containers, but nothing from its lot or its contents.
     """
 
     item: str
@@ -100,8 +101,9 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
 
 
 def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
-    """Updates an item's `entry` if its container, given by `packed`, has been emptied since. The
-    item becomes unpacked, with the container's custodian, quality holds and time out of range."""
+    """Returns an item's `entry`, corrected if the container in `packed` was emptied after the item
+    was packed. The item is then unpacked and inherits the container's custodian, quality holds and
+    time out of temperature range."""
     if container_of(state, packed.container).generation == packed.generation:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.generation)
@@ -121,10 +123,10 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
 def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms: int) -> int:
     """Returns a packed item's *exposure*: its total time outside its temperature range.
 
-    The container's exposure was `packed.exposure_ms` when the item was packed, `cleared_ms` when
-    the manufacturer last released the contents for use, and is `outer_ms` now. Only exposure since
-    that release counts if the item is known to have been inside at the time, and has no contents or
-    devices of its own.
+    This is the item's own exposure plus what its container has gained since the item was packed.
+    `outer_ms` is the container's exposure now, and `cleared_ms` its exposure when the manufacturer
+    last released the contents for use. If the item was inside at that release, and has no contents
+    or devices of its own, its exposure counts only from then.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -191,8 +193,8 @@ def origin_at(state: EntryReader, item_class: str, member: str) -> Origin:
 
 
 def is_held_by(recalled: Recalled, origin: Origin) -> bool:
-    """Returns True if the recall `recalled` blocks goods that the members in `origin` brought in
-    from outside the consortium. A member's recall of its own intake blocks only those goods."""
+    """Returns True if the recall `recalled` blocks goods that the members in `origin` brought into
+    the consortium. A recall blocks all goods unless it is limited to one member's intakes."""
     if recalled.voucher is None:
         return True
     return recalled.sole if origin is None else recalled.voucher in origin
@@ -222,8 +224,7 @@ def class_holds(
 
 
 def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
-    """Returns those of a lot's `recalls` that have not been lifted. Lifted ones stay in its
-    list."""
+    """Returns those of a lot's `recalls` that have not been lifted as a mistake."""
     return tuple([each for each in recalls if not _is_lifted(state, each.recall)])
 
 
@@ -236,8 +237,9 @@ def _is_lifted(state: EntryReader, recall: bytes) -> bool:
 def holds_of_class(
     state: EntryReader, item_class: str, now_ms: int, origin: Origin = None, member: str = ""
 ) -> tuple[Hold, ...]:
-    """Returns the quality holds on a whole lot or on `member`'s stock of it, most serious first.
-    `origin` lists the members that brought the goods in, because some recalls depend on that."""
+    """Returns the quality holds on a lot or on `member`'s stock of it, most serious first. `origin`
+    lists the members that vouched for the goods, as a recall may cover only one member's
+    intakes."""
     found = class_holds(state, item_class, origin, member)
     expired = found.expires_ms is not None and found.expires_ms <= now_ms
     return holds_in(found.bits, recalled=bool(found.recalls), expired=expired)

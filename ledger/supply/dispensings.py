@@ -32,7 +32,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
-    """Removes the reversed event `number`, which dispensed `given`, from the dispensing index."""
+    """Removes the reversed event `number` from the dispensing index, for each lot in `given`."""
     index = EXPORT if context.rule.effect == "ship" else DISPENSING
     # A non-binding event may have named goods that were commissioned only later.
     for item_class in (*given.classes(), *map(wider_class, given.classes()), ANY_GOODS):

@@ -1,4 +1,4 @@
-"""The event history of an item or lot: recent events in its entry, and the rest in pages.
+"""Stores an item's or lot's event numbers: the latest in its state entry, older ones in pages.
 
 A page is written once, when it is full, so adding an event has a constant cost.
 """
@@ -42,7 +42,7 @@ def latest(
 def earliest(
     state: EntryReader, subject: str, history: History, limit: int, after: int = 0
 ) -> tuple[EventNumber, ...]:
-    """Returns an item's or lot's first `limit` event numbers greater than `after`, oldest first."""
+    """Returns the first `limit` event numbers above `after` in an item's or lot's `history`."""
     low, high = 0, history.pages
     while low < high:  # Find the first page that ends above `after`.
         middle = (low + high) // 2

@@ -33,7 +33,8 @@ _USED: Final[tuple[Status, ...]] = ("dispensed", "administered", "consumed")
 _SUPPLIERS: Final[tuple[Role, ...]] = ("manufacturer", "wholesaler")
 
 HOLDINGS_READ_MAX: Final = 1_024
-"""The most holdings that are searched for the goods that a member has of one lot or product."""
+"""The most holdings of a lot or product that the ledger reads to find one member's goods. Any
+further holdings are ignored."""
 
 NOWHERE: Final = None
 """The placeholder stock location from which newly commissioned goods are moved."""
@@ -113,9 +114,10 @@ def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status,
     """Records packs that a member used without giving serial numbers, and returns the change in its
     usage. `given` is keyed by "dispensed" and "administered". All figures are in millionths.
 
-    One pack can be reported twice, such as dispensed with its serial number and administered
-    without. So packs administered without serial numbers count only beyond the number dispensed
-    with them, and vice versa, and never exceed the packs that the member has left unaccounted for.
+    One pack can be reported twice: as dispensed with its serial number, and as administered without
+    it, or the other way around. To count it once, the packs reported with serial numbers under one
+    status are subtracted from those reported without under the other. The count is capped at the
+    packs that, according to the ledger, the member still has or has written off.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -175,14 +177,15 @@ class Moves:
                 self._targets[item_class, source] = target
 
     def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Puts the unpacked amounts in `tally` on quality hold. A `sign` of -1 releases them."""
+        """Puts the unpacked amounts in `tally` on hold at `location` (releases if `sign` is -1)."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
             self._hold_changes[item_class, location] = sign * count
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Counts the amounts in `tally` as packed at `location`, or as unpacked if `sign` is -1."""
+        """Marks the amounts in `tally`, which stay at `location`, as packed (`sign` 1) or
+        unpacked."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, sign * count)
@@ -207,8 +210,8 @@ class Moves:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
-        move only if `held_too` is true, and remain on hold. They are taken from a location first if
-        `held_first` is true, and otherwise last.
+        can move only if `held_too` is true, and stay on hold at their destination. They are taken
+        before the other amounts if `held_first` is true, and otherwise after them.
         """
         state = request.state
         arrived: dict[tuple[str, str], int] = {}
@@ -253,8 +256,9 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Advances the usage figures to today for each (lot, location) in `left`. Call it before
-        saving the new stock, because the old stock shows on which days there were usable goods."""
+        """Advances the usage figures to today for each (lot, location) key of `left`, the stock
+        after the event. Call it before saving that stock, because the figures record on which past
+        days the member had usable goods, and only the old stock shows that."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):

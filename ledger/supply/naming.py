@@ -64,7 +64,7 @@ def product_name(gtin: str) -> str:
 
 def wider_class(name: str) -> str:
     """Returns the product that a pack or lot belongs to, or `ANY_GOODS` for a name without a GTIN.
-    Recalls search this class for events whose lot is unknown."""
+    A dispensing event whose lot is unknown is indexed under this name, so that recalls find it."""
     return ANY_GOODS if gtin_of(name) is None else name[:_PRODUCT_LENGTH]
 
 

@@ -5,8 +5,8 @@ because a range scan during execution would iterate over all of the block's chan
 links of their own, so that a product recall need not visit every lot that ever existed.
 
 An output without a GTIN, such as an infusion bag mixed by a pharmacy, gets a generated lot name,
-`made/…`. So does a transformation that spans several events, to link its inputs to its outputs. If
-a manufacturer's cases have their own lot, the lots packed in them count as its outcomes.
+`made/…`. A transformation that spans several events gets a placeholder lot, which links its inputs
+to its outputs. Lots that are packed into cases count as outcomes of the cases' own lot, if any.
 """
 
 from collections import deque
@@ -79,7 +79,8 @@ def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[
 
 
 def whole_product(gtin: str) -> str:
-    """Returns the name under which the state lists the lots made from any lot of a product."""
+    """Returns a name that stands for all lots of a product. The state links this name to every lot
+    that was made from the product."""
     return f"{product_name(gtin)}/"
 
 
@@ -94,8 +95,8 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """Returns a generated lot name for the outputs without a GTIN of the transformation event
-    `number`."""
+    """Returns a lot name, `made/NUMBER`, for the outputs of transformation event `number` that have
+    no GTIN. Recalls need this name to reach those outputs."""
     return f"made/{number}"
 
 

@@ -69,7 +69,7 @@ def register_party(request: Request, action: PartyRegister) -> None:
 
 def register_product(request: Request, action: ProductRegister) -> None:
     """Registers a GTIN to the sender's organization, which must be a manufacturer, or replaces its
-    registration. The product keeps its holds, its recalls and its key for serial numbers."""
+    registration. The product then keeps its quality holds, recalls and product key."""
     organization, known = request.member, PRODUCT.get(request.state, action.gtin)
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
@@ -99,8 +99,8 @@ def register_product(request: Request, action: ProductRegister) -> None:
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
     """Passes the key that hides a product's serial numbers to its new manufacturer, the sender.
 
-    The sender must already have a sealed copy of the key. Returns that copy's attachment hash. The
-    `previous` manufacturer keeps access through its own copy, the attachment `seals`.
+    The sender must already have a sealed copy of the key. Returns that copy's attachment hash.
+    `seals` is the hash of the `previous` manufacturer's copy, which that manufacturer keeps.
     """
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))
     if share is None:
@@ -128,7 +128,7 @@ def _offer(
     request: Request, action: RegisterAssign, owner: str | None, previous: Assignment | None
 ) -> Assignment | None:
     """Returns the offer with which `action` lets a member take over a GLN or GTIN. Returns None if
-    that member is the current `owner`, which withdraws the `previous` offer."""
+    that member is the current `owner`: an offer to the owner only withdraws the `previous` one."""
     is_owner = owner is not None and request.member == acting_for(request.state, owner)
     by_regulator = is_regulator(request)
     if by_regulator:

@@ -22,7 +22,7 @@ PIECE: Final = 1_000_000
 COUNT_MAX: Final = (1 << 63) - 1
 _ALL_DAYS: Final = (1 << USAGE_DAYS) - 1
 _LOTS_READ_MAX: Final = 64
-"""The most lots of a product to check for usable stock. Beyond that, some is assumed to exist."""
+"""A member with more lots of a product than this is assumed to have usable stock of it."""
 
 
 @dataclass(slots=True)
@@ -36,7 +36,8 @@ class Flow:
 
 
 def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
-    """Returns millionths by unit for `pieces` packs plus `count` millionths of `unit`."""
+    """Combines `pieces` packs and `count` millionths of `unit` into a mapping from each unit to its
+    quantity in millionths. Packs have the unit ""."""
     found = {"": pieces * PIECE} if pieces else {}
     if count:
         found[unit] = found.get(unit, 0) + count
@@ -47,8 +48,8 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
     """Returns (unit, total, usable) for each unit of measure in a holding, in millionths of the
     unit.
 
-    `usable` excludes the amount on quality hold and the `blocked` goods, which have a hold on the
-    item or its container. It ignores holds on the whole lot.
+    `usable` excludes unpacked amounts that are on quality hold, and the `blocked` goods, which are
+    items and containers on hold. A hold on the whole lot does not reduce it.
     """
     pieces, amount = holding.pieces * PIECE, holding.amount
     free_pieces = pieces if blocked is None else max(pieces - blocked.pieces * PIECE, 0)
@@ -93,7 +94,8 @@ def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
 
 def catch_up(state: Overlay, key: tuple[str, str, str], now_ms: int) -> UsageEntry:
     """Advances the usage entry for `key`, a (member, GTIN, unit), to today, and returns it. Call it
-    before the stock changes, because the old stock shows on which days there were usable goods."""
+    before the stock changes, because the entry records on which past days the member had usable
+    goods, and only the old stock shows that."""
     entry = USAGE.get(state, *key)
     if entry is None:
         return UsageEntry(now_ms // DAY_MS, (0,), 0, 0, 0)
@@ -136,9 +138,9 @@ def record_flows(state: Overlay, flows: Mapping[tuple[str, str, str], Flow], now
 def _with_use(used: tuple[int, ...], change: int) -> tuple[int, ...]:
     """Adds `change` to today's figure in the daily usage `used`, which is ordered newest first.
 
-    A negative change is deducted from the latest days that had any use. If it were recorded for
-    today, it would stay in the 28-day window longer than the use that it cancels, and then hide
-    real use.
+    A negative change, such as a return, is deducted from the latest days that had any use. A
+    negative figure for today would stay in the 28-day window after the use that it cancels had left
+    the window, and would then make the total too low.
     """
     days = []
     for count in used:

@@ -88,8 +88,9 @@ def _new_item(context: EventContext, lot: str, history: History) -> ItemEntry:
 
 
 def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """Returns a recommissioned container's entry, `new`, with `history` and the quality holds and
-    time out of range of its old entry, `known`, so that relabeling cannot clear them."""
+    """Returns `new`, the entry of a container that is commissioned again, with `history` added. It
+    keeps the holds and time out of range of the old entry, `known`, so relabeling cannot clear
+    them."""
     return replace(
         new,
         holds=known.holds,

@@ -162,10 +162,8 @@ class EventContext:
 
     def each_subject(self, touch: Callable[[str], None]) -> None:
         """Calls the function `touch` for the event's parent container or, if it has none, for each
-        item.
-
-        Items listed with a parent must be inside it, and only get the event added to their history.
-        """
+        item. With a parent, the listed items must be inside it, and the event is just added to
+        their histories."""
         parent = self.action.parent
         if parent is None:
             self.each(self.action.items, "items", touch)
@@ -186,8 +184,8 @@ class EventContext:
         """Checks and returns the event's amounts of goods that have no serial numbers. With
         `check_held`, it rejects lots that are on quality hold.
 
-        Unless the event packs or unpacks, amounts listed with a parent container must be inside
-        that container. They move with it and are not returned here.
+        If the event names a parent container but does not pack or unpack, the amounts must be
+        inside that container. They move with it, so the result is empty.
         """
         tally = Tally()
         for index, quantity in enumerate(self.action.quantities):
@@ -251,7 +249,7 @@ class EventContext:
         return append_event(self.state, subject, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
-        """Writes an item, adding this event to its history."""
+        """Saves `entry` as the state of `item`, and adds this event to the item's history."""
         history = append_event(self.state, item, entry.history, self.number)
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
 
@@ -260,7 +258,7 @@ class EventContext:
 
     def is_inside_parent(self, quantity: ClassQuantity) -> bool:
         """Returns True if the event names a parent container that holds at least `quantity`.
-        Returns False if that container is among the goods that the event ignores (`skipped`)."""
+        Returns False if the ledger is skipping that container for this event."""
         parent = self.action.parent
         if parent is None or parent in self.skipped:
             return False
@@ -313,8 +311,8 @@ class EventContext:
             reject_for_hold(hold, field)
 
     def _class_hold(self, item_class: str, origin: Origin) -> Hold | None:
-        """Returns the most serious quality hold on the goods of a lot that the members in `origin`
-        brought into the consortium, or None. The result is cached."""
+        """Returns the most serious quality hold on goods of a lot, or None. The result is cached.
+        `origin` lists the members that brought the goods in from outside the consortium."""
         if (item_class, origin) not in self._class_holds:
             holds = holds_of_class(self.state, item_class, self.now_ms, origin, self.organization)
             self._class_holds[item_class, origin] = holds[0] if holds else None
@@ -342,7 +340,7 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """Whether this event may move goods without serial numbers that are on quality hold. A
+        """True if this event may move goods without serial numbers that are on quality hold. A
         packing event may not, unless it is an error declaration."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
@@ -352,8 +350,8 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """Whether the event may ship goods on quality hold: it is part of an intake, or marks its
-        goods as returned or unsellable. The goods stay on hold after arrival."""
+        """True if the event may ship goods on quality hold, because it is part of an intake or
+        marks its goods as returned or unsellable. The goods stay on hold after arrival."""
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

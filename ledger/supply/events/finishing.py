@@ -152,8 +152,8 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
     """Gives the event's goods a final `status`, such as `destroyed`, and returns their quantities.
 
     `before` lists the statuses that they may currently have. Some events, such as destruction, are
-    allowed despite a quality hold. If such an event lists goods that the member has shipped, they
-    go on quality hold instead of getting the status.
+    allowed despite a quality hold. If such an event lists goods that the member has already
+    shipped, those goods keep their status and go on quality hold instead.
     """
     tallies = {each: Tally() for each in before}
     found: dict[Status | None, None] = {}
@@ -206,7 +206,8 @@ def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:
 
 
 def reverse_finish(context: EventContext, number: int, before: Status) -> None:
-    """Reverses event `number`, changing its goods from a final status to the status `before`."""
+    """Reverses event `number`, which gave its goods a final status such as `dispensed` or
+    `destroyed`. The goods get back the status `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
         remove_dispensing(context, number, _sum(restored, _by_lot(context)))

@@ -1,11 +1,11 @@
 """Performs the unpacking and receiving that an event implies, and skips what it only repeats.
 
 Events report what has already happened. If a member uses goods that are still packed, or still on
-their way to it, the ledger performs the missing unpacking or receipt. Goods about which an event
-only repeats what the ledger knows are skipped (`EventContext.skipped`).
+their way to it, the ledger performs the missing unpacking or receiving. If the ledger already knows
+what an event says about some goods, it skips them (`EventContext.skipped`).
 
-Nothing here grants custody that a receipt would not. Another member's item may be unpacked from its
-container too, but the event's own rule then rejects it, which discards all changes.
+An implied step never grants custody that a receiving event could not. It may unpack another
+member's item, but the event's own rule then rejects the event, which discards all changes.
 """
 
 from collections.abc import Iterable
@@ -47,7 +47,8 @@ _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
 """The kinds of event whose goods without serial numbers must be unpacked and in hand."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
 CONTAINERS_READ_MAX: Final = 1_024
-"""The most containers searched for the goods without serial numbers that one event needs."""
+"""When an event needs more goods without serial numbers than the member has unpacked, the ledger
+looks for them in at most this many containers."""
 
 
 def imply(context: EventContext) -> None:
@@ -88,8 +89,8 @@ def is_repeat(context: EventContext) -> bool:
 def load_steps(context: EventContext, number: int) -> dict[str, list[str]]:
     """Loads the implied steps of event `number`, for the error declaration that reverses it.
 
-    Goods on which the event had no effect go into `context.skipped`. Returns the items that were
-    unpacked for the event, by container.
+    Tells `context` to skip the goods on which that event had no effect. Returns a mapping from each
+    container to the items that the implied steps unpacked from it.
     """
     picked: dict[str, list[str]] = {}
     classes = [each.item_class for each in context.action.quantities]
@@ -166,8 +167,8 @@ class _Steps:
         self._receive()
 
     def _unusual(self, items: Iterable[str]) -> list[Custody]:
-        """Returns the custody of those `items` that need a closer look: they may have to be
-        unpacked or received first, or the event may say nothing new about them."""
+        """Returns the custody of those `items` that may have to be unpacked or received before the
+        event applies, or about which the event may only repeat what the ledger knows."""
         state, member = self._context.state, self._context.organization
         may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
         found = []
@@ -335,8 +336,8 @@ class _Amounts:
         return millionths(quantity.amount) - there
 
     def _containers(self, item_class: str) -> list[Custody]:
-        """Returns the member's current and incoming containers that hold goods of a lot without
-        serial numbers, except those that the event lists. Containers on quality hold come last."""
+        """Returns the containers at or on their way to the member that hold unserialized goods of a
+        lot. Omits those that the event lists. Containers on quality hold come last."""
         state, prefix, found = self._context.state, PACKED_IN.prefix_for(item_class), []
         for key, _ in islice(state.scan(prefix, PACKED_IN), self._reads_left):
             self._reads_left -= 1
@@ -400,8 +401,8 @@ def _has_expiry(context: EventContext, item_class: str) -> bool:
 
 
 def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if a commissioning event only restates stock: it lists another manufacturer's
-    product, and the member already has at least that `quantity`."""
+    """Returns True if a commissioning event only reports stock that the member already has: the
+    product is another manufacturer's, and the member has at least `quantity` of it."""
     state, member, item_class = context.state, context.organization, quantity.item_class
     if context.rule.effect != "commission" or context.action.vouched:
         return False

@@ -64,13 +64,15 @@ def take_out(context: EventContext) -> None:
 def link_packaging(context: EventContext, change: int, *, is_new: bool = False) -> None:
     """Records that the event packs other products into a case that has a lot of its own.
 
-    The case's lot is marked as packaging and linked to the lots inside, so that a recall of the
-    cases reaches their contents. A `change` of -1 undoes that. A manufacturer links only its own
-    products, because it could otherwise recall any lot by packing one pack of it.
+    The case's lot is linked to the lots inside, so that a recall of the cases reaches their
+    contents. A manufacturer's event links only its own products, or it could recall any lot by
+    packing one pack of it. An intake links only packs of the same product as the case.
 
-    An intake links a case only to packs of the same product. Packaging does not count as stock, so
-    a member could hide others' stock by marking it. An intake therefore marks the case's lot only
-    if the member vouched for the case and fills it for the first time (`is_new`).
+    The case's lot is also marked as packaging, which removes that lot from every member's stock
+    figures. So that this cannot hide others' stock, an intake sets the mark only if the member
+    vouched for the case and fills it for the first time (`is_new`).
+
+    A `change` of 1 adds the links and the mark, and -1 removes them.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))

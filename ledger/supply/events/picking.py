@@ -1,7 +1,7 @@
 """Takes items out of nested containers without an unpacking event, and puts them back.
 
-Unlike `ledger.supply.events.packing`, this leaves the containers inside one another, wherever they
-are. An item that is picked keeps its custodian, shipment and status, so picking transfers nothing.
+Unlike `ledger.supply.events.packing`, this works on a container that is itself packed, and leaves
+that container where it is. An item that is taken out keeps its custodian, shipment and status.
 """
 
 from collections.abc import Sequence

@@ -24,7 +24,7 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally
 
 LOOSE_SHIPMENTS_MAX: Final = 64
-"""The most shipments that one receipt of goods without serial numbers can draw from."""
+"""When an event receives unserialized goods, at most this many shipments are searched per lot."""
 
 
 def receive(context: EventContext) -> None:
@@ -52,8 +52,8 @@ def receive(context: EventContext) -> None:
 
 
 def accept(context: EventContext) -> None:
-    """Handles the `accepting` step: receives the goods if they are in transit, and otherwise only
-    records an observation. One event cannot mix the two cases."""
+    """Handles the business step `accepting`: receives the goods if they are in transit, and
+    otherwise only records an observation. One event cannot mix the two cases."""
     seen_moving = [False, False]
     arrivals, observer = Arrivals(context, returning=False), Observer(context)
 
@@ -127,8 +127,8 @@ class Arrivals:
         """Marks the event's goods without serial numbers, shipped to `receiver`, as having arrived.
 
         If the event receives returned goods, they are matched first with shipments marked as
-        returns, then with goods that the member dispensed or wrote off (`restock`), and only then
-        with ordinary deliveries, which may be in transit at the same time.
+        returns. Next, `restock` takes back goods that the member dispensed or wrote off. Ordinary
+        deliveries, which may be in transit at the same time, are matched last.
         """
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
@@ -154,8 +154,8 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the event is a late report of `count` millionths of a unit of the lot in
-        `quantity`, already received as an implied step. If so, marks that amount as reported."""
+        """Returns True if implied steps have already received `count` millionths of a unit of the
+        lot in `quantity`. The event is then a late report of that arrival, and is noted as such."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False

@@ -1,6 +1,6 @@
 """Takes goods back into stock that a member dispensed, wrote off or exported.
 
-The event has the step `receiving` and the disposition `returned`. A member gets back at most what
+The event has business step `receiving` and disposition `returned`. A member gets back at most what
 left its own stock in these ways (invariants 10 and 13 of docs/ledger.md). A patient who was given
 the goods stays in the dispensing index, and a dispensed pack counts as used, so it cannot be sold.
 """
@@ -18,9 +18,11 @@ from ledger.supply.holdings import ended, loose_at
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
-"""The final statuses, in order, from which an amount returned within the organization is taken."""
+"""When unserialized goods are returned within an organization, they are deducted from its totals
+for these final statuses, in this order."""
 _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
-"""The final statuses from which the surplus of a stock count is taken back, likeliest first."""
+"""When a stock count finds extra goods, they are deducted from the member's totals for these final
+statuses, starting with the one most likely to have been recorded in error."""
 
 
 class Restock:

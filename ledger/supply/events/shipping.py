@@ -97,7 +97,7 @@ def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
 
 
 def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None:
-    """Saves a shipment. While goods are in transit, indexes it by due time, sender and receiver."""
+    """Saves the shipment that event `number` began, and updates the indexes of open shipments."""
     is_open = bool(shipment.open or shipment.items)
     due = NumberEntry(shipment.due_ms) if is_open else None
     SHIPMENT.put(state, number, entry=shipment)

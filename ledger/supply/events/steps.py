@@ -31,8 +31,8 @@ Who = Literal["manufacturer", "custodian", "dispenser", "receiver", "sender", "p
 
 
 class Rule(NamedTuple):
-    """What an EPCIS event does and who may capture it. If `held` is true, its items may be on
-    quality hold. They must have one of the statuses in `before`, and end up with `status`."""
+    """What an EPCIS event does and who may capture it. `held` is true if the event is allowed for
+    items on quality hold. Its items must have one of the statuses in `before`, and get `status`."""
 
     effect: Effect
     who: Who
@@ -42,9 +42,9 @@ class Rule(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A pattern of EPCIS events, and the `rule` for those that match. Empty `actions` match events
-    without an EPCIS action, and empty `steps` match any business step. If there are `dispositions`,
-    the event must have one of them as its disposition or as a persistent disposition."""
+    """A pattern of EPCIS events, and the `rule` for those that match. If `actions` is empty, the
+    event must have no EPCIS action. If `steps` is empty, any business step matches. If there are
+    `dispositions`, the event must have one of them, persistent or not."""
 
     kinds: tuple[EventKind, ...]
     actions: tuple[EventAction, ...]
@@ -58,8 +58,8 @@ _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
 """The values of the EPCIS `action` field in events about existing items. EPCIS transaction events
 use `ADD`."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
-"""The values of the EPCIS `action` field in events that dispense or destroy a pack: `DELETE` in
-object events, and `ADD` in transaction events, such as a prescription."""
+"""The values that the EPCIS `action` field may have in an event that dispenses or destroys a pack.
+Object events normally use `DELETE`, and transaction events (for a prescription, say) use `ADD`."""
 ADMINISTERING: Final = "administering"
 DISPENSING_STEPS: Final = (ADMINISTERING, "dispensing", "retail_selling")
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
@@ -145,11 +145,11 @@ RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 
 SURPLUS: Final = "mismatch_quantity"
-"""The persistent disposition of a return event that books extra goods found in a stock count."""
+"""The persistent disposition with which a receiving event adds goods found in a stock count."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
-    """Returns the rule that matches an event's type, action, step and dispositions."""
+    """Returns the rule that matches an event's type, action, business step and dispositions."""
     terms = (event.disposition, *event.conditions)
     for row in TABLE:
         if (

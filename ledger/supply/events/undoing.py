@@ -33,13 +33,13 @@ from ledger.supply.events.transforming import reverse_transformation
 from ledger.supply.histories import latest
 
 EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
-"""The number of an item's recent events that are searched for the one to reverse."""
+"""An event can be reversed only if it is among this many latest events of each of its items."""
 
 
 def undo(context: EventContext) -> int | None:
     """Reverses the event that an error declaration refers to, and returns that event's number.
 
-    If there is no such event, a binding declaration is rejected. A non-binding one is only logged.
+    If there is no such event, rejects a binding declaration, and returns None for any other.
     """
     action = context.action
     number = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)

@@ -171,7 +171,7 @@ def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
             raise InvalidMessage(
                 "capture.unclear_item",
                 path,
-                "the item must be listed in the group that has its prefix",
+                "the item is listed by its full name, but the event has a group for its prefix",
             )
 
 

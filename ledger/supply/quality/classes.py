@@ -74,8 +74,8 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
 def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
-    """Returns those of a lot's `recalls` that are active, plus the new recall `recalled`. Raises
-    `Rejected` if there are too many, in total or by `opener`, the member opening this one."""
+    """Returns a lot's active `recalls` with `recalled`, a new recall by the member `opener`, added.
+    Raises `Rejected` if the lot has too many active recalls, in total or from that member."""
     kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])

@@ -35,8 +35,8 @@ class Limits(NamedTuple):
 def measure(context: EventContext) -> None:
     """Applies an event's temperature readings to its items.
 
-    A reading that does not come from an attached device cannot prove that the goods were in range.
-    But if it is out of range, it counts as the custodian's report that they are unusable.
+    Only a reading from an attached device can prove that the goods were in range. Any other reading
+    that is out of range counts as the custodian's report that the goods are unusable.
     """
     around: dict[str, None] = {}
     for index, reading in enumerate(context.action.readings):
@@ -156,8 +156,8 @@ def _stricter(left: Limits, right: Limits) -> Limits:
 
 
 def take(state: Overlay, item: str, reading: Reading) -> None:
-    """Applies a reading from a device attached to `item`. An instantaneous reading that is out of
-    range counts for the whole time since the previous report."""
+    """Applies a temperature reading from a device attached to `item`. If a reading for a single
+    instant is out of range, the item counts as out of range since the previous reading."""
     entry, container = item_of(state, item), container_of(state, item)
     assert entry is not None, "the item that a device is attached to is missing"
     limits = limits_of(state, entry, container)
@@ -248,8 +248,8 @@ def merge_period(
 
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
-    """Returns the most milliseconds that the item `entry` or its contents (`container`) spent out
-    of temperature range. Returns None for an empty container without a lot of its own."""
+    """Returns the longest time (ms) that the item `entry`, or any of the contents that `container`
+    lists, spent out of temperature range. Returns None for an empty container without a lot."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms

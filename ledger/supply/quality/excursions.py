@@ -50,9 +50,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the time out of temperature range of an item and its contents. A filled container's
-    own time is not set to zero, because the contents' times are computed from it. Instead, it is
-    copied to the container's `cleared_ms`, from which the contents count again."""
+    """Resets the time out of temperature range of an item and its contents. A container that is not
+    empty keeps its own time, because its contents' times are computed from it. That time is saved
+    as `cleared_ms`, and only time beyond it counts for the contents."""
     entry = item_of(request.state, item)
     assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)

@@ -47,7 +47,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 
 def place(request: Request, action: QuarantinePlace) -> None:
-    """Quarantines an item, lot or product for a regulator, the manufacturer or the custodian."""
+    """Quarantines an item, lot or product as its custodian, its manufacturer or a regulator."""
     organization = request.member
     rights = _rights(request, action.subject, organization)
     if not rights:
@@ -74,9 +74,9 @@ def release(request: Request, action: QuarantineRelease) -> None:
     """Lifts a quarantine. The sender must be a person at a regulator or at the member that placed
     it.
 
-    A quarantine that an item inherited from its container can be lifted by any organization that
-    now has the same role, such as its new custodian. If the sender is the custodian, this also
-    lifts the quality holds that its events placed.
+    A quarantine that an item inherited from its container belongs to a role (custodian,
+    manufacturer or regulator), and any organization that now has that role can lift it. If the
+    sender is the custodian, this also lifts the quality holds that its events placed.
     """
     organization = request.member
     if not decides_for(request, action.organization):

@@ -105,9 +105,9 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
     the recalled lot `source` or packed in it.
 
-    A member's recall of its own intake may cover only part of `source`, or `source` may be just the
-    shipping cases of `outcome`. The recall then alerts all holders of `outcome`, but blocks only
-    the goods that this member brought in from outside the consortium.
+    Normally the recall blocks all of `outcome`. But a member that recalls its own intake may have
+    brought in only part of `source`, or `source` may be just the cases around `outcome`. Such a
+    recall alerts all holders of `outcome`, but blocks only the goods that this member brought in.
     """
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
@@ -121,7 +121,7 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
 
 def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
     """Extends a recall to the lots made from its goods, resuming the search at the cursor `ahead`.
-    Returns the recall's `entry` with the new cursor and count."""
+    Returns the recall's `entry` with the new cursor and the new number of lots covered."""
     covered, position, outcome = entry.covered, ahead.position, ahead.outcome
     for _ in range(FOLLOWED_MAX):
         if position == covered:
@@ -175,10 +175,8 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
 
 
 def close(request: Request, action: RecallClose) -> None:
-    """Closes a recall.
-
-    A closed recall can still be lifted if it turns out to be a mistake.
-    """
+    """Closes a recall. Its goods stay on quality hold unless the action lifts the recall as a
+    mistake, which is also possible after it was closed."""
     entry = _read(request, action.recall)
     if not decides_for(request, entry.organization):
         raise Rejected("recall.not_permitted", "recall")

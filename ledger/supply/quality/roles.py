@@ -47,8 +47,8 @@ def require_active(state: EntryReader, item: str, field: str) -> Custody:
 
 
 def check_serial(state: EntryReader, item: str, field: str) -> None:
-    """Rejects `item` if it names only a lot or product although the packs have serial numbers. An
-    unknown lot is accepted, because counterfeits often have one."""
+    """Rejects `item` if it names a lot or product whose packs have serial numbers, since one pack
+    must then be named. An unknown lot is accepted, because counterfeits often have one."""
     if not is_class(item):
         return
     lot = lot_of(state, item)

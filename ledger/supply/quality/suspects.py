@@ -79,7 +79,8 @@ def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
     """Files a suspect report in the name of `manufacturer`, and puts the item on quality hold. The
-    report's id is derived from `verification`, the id of a failed verification or another cause."""
+    report's id is derived from `verification`: the id of a failed verification, or a hash that
+    identifies the event that revealed a counterfeit."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)
@@ -88,7 +89,7 @@ def mark_suspect(
 
 
 def clear(request: Request, item: str) -> None:
-    """Closes all reports on an item that was found genuine, in one write, and lifts their hold."""
+    """Records that an item is genuine, which closes its suspect reports and lifts their hold."""
     before = suspicions_cleared(request, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)

@@ -71,14 +71,14 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
 
 
 def leaving_quarantine(context: EventContext) -> list[str]:
-    """Returns the lots that a shipment or receipt takes out of a member's quarantined stock."""
+    """Returns the lots that a shipping or receiving event moves out of quarantined stock."""
     is_moving = context.rule.effect in {"ship", "receive", "accept"}
     return quarantined_sources(context) if is_moving else []
 
 
 def quarantined_sources(context: EventContext) -> list[str]:
-    """Returns the lots that the current event moves out of stock that its custodian has
-    quarantined."""
+    """Returns the lots that the current event moves away from a member who has quarantined its
+    whole stock of that lot."""
     return [
         lot
         for lot, location in context.moves.sources()
@@ -87,8 +87,8 @@ def quarantined_sources(context: EventContext) -> list[str]:
 
 
 def hold_lots(context: EventContext, lots: list[str]) -> None:
-    """Quarantines the event's goods that belong to `lots`. This keeps goods on hold when they leave
-    the stock of a member that has quarantined all it has of those lots."""
+    """Quarantines the event's goods that belong to `lots`. The caller passes the lots that are
+    leaving a member's quarantined stock, so that the goods stay on hold after they move."""
     if lots:
         _apply(context, lots, holds=True)
 
@@ -100,10 +100,8 @@ def apply_verdict(context: EventContext) -> None:
 
 
 def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
-    """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them.
-
-    With `lots`, only their goods are affected, and the hold counts as a custodian's quarantine.
-    """
+    """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them. If
+    `lots` is given, only goods of those lots are affected, as a custodian's quarantine."""
     bit = HELD_BY_CUSTODIAN if lots else HELD_BY_EVENT
     if not (lots and context.verdict == "hold"):
         _apply_to_amounts(context, lots, holds=holds)
@@ -134,7 +132,7 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
 
 def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
     """Puts the event's unpacked goods without serial numbers on quality hold, or releases them if
-    `holds` is false. If `lots` is given, only their goods are affected."""
+    `holds` is false. If `lots` is given, only goods of those lots are affected."""
     action, effect, location = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.

@@ -56,9 +56,9 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 
 
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
-    """Returns the member that must verify `item` (`entry` is None if it is unknown): its
-    manufacturer. If that is not a member, returns the regulator that asks, because nobody else
-    could clear the goods of suspicion. Returns None if there is no such member."""
+    """Returns the member that must verify `item`, or None. `entry` is None for an unknown item.
+    This is normally the manufacturer. If the manufacturer is not a member and the sender belongs to
+    a regulator, it is that regulator, because nobody else could declare the goods genuine."""
     product = product_of(request.state, item)
     if product is not None and product.manufacturer is None and is_regulator(request):
         return request.member

@@ -86,9 +86,9 @@ SupplyAlertKind = Literal[
 
 
 class SupplyAlert(NamedTuple):
-    """An alert. `subject` is the hex id of a recall, report or verification, a shipment number, a
-    lot, or a held item or class. `since_ms` is when the cause began or, for an expiry alert, when
-    the lot expires. `details` lists the first few lots, items or members involved."""
+    """An alert. `subject` is an item, lot or product, a shipment's event number, or the hex id of a
+    recall, report or verification. `since_ms` is when the cause began, or when a lot expires.
+    `details` lists the first few lots, items or members involved."""
 
     kind: SupplyAlertKind
     subject: str
@@ -206,7 +206,8 @@ def _shipments(view: View, prefix: bytes, after: bytes) -> Found:
 
 
 def _expiring(view: View, after: bytes) -> Found:
-    """Yields the alerts for lots that are expired or expire within 90 days, in order of expiry."""
+    """Yields the member's alerts for lots that are expired or expire within 90 days, in order of
+    expiry, resuming after the state key `after`."""
     end = LOT_EXPIRY.key(view.at_ms + 90 * DAY_MS + 1, "")
     for key, _ in view.state.scan(LOT_EXPIRY.prefix, after):
         if key >= end:
@@ -264,8 +265,8 @@ def _suspects(view: View, after: bytes) -> Found:
 
 
 def _verifications(view: View, after: bytes) -> Found:
-    """Yields an alert for each unanswered request to verify a pack that is addressed to the member,
-    or to a former member that it succeeds."""
+    """Yields an alert for each unanswered verification request that is addressed to the member or
+    to one of its predecessors, resuming after the state key `after`."""
     members = (view.member, *predecessors(view.state, view.member))
     for prefix in sorted(VERIFICATION_OPEN.prefix_for(organization_owner(it)) for it in members):
         if prefix < after[: len(prefix)]:
@@ -301,7 +302,7 @@ def _has(view: View, subject: str) -> bool:
 
 
 def _is_involved(view: View, item: str) -> bool:
-    """Returns True if `view.member` has custody of `item` or is its sole manufacturer."""
+    """Returns True if `view.member` has custody of `item`, or made it and all its contents."""
     state = decoded(view.state)
     if is_class(item) and _has(view, item):
         return True

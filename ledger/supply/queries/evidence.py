@@ -22,8 +22,8 @@ _HELD: Final = ("rejected.held", _LEAVING)
 _GONE: Final = ("rejected.not_free", ("finish", "use"))
 _WRONG_PARTY: Final = "rejected.wrong_party"
 UNANNOUNCED: Final = "shipment.unannounced"
-"""The alert for receiving goods that were not shipped. It goes to the receiver and the custodian,
-and is treated as a discrepancy rather than as attempted misuse."""
+"""The kind of alert raised when a member tries to receive goods that no shipping event lists. It
+goes to that member and the custodian, and is not treated as a sign of fraud."""
 _COUNTERFEIT: Final = "rejected.counterfeit"
 
 EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(
@@ -79,7 +79,8 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
 
 
 def _subjects(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
-    """Returns the item or lot at a rejection's parsed field `path`, or () if it is ambiguous."""
+    """Returns the item or lot that a rejection's field `path` points to in `action`, as a tuple of
+    one name. The tuple is empty if the path does not identify a single item or lot."""
     match path["list"]:
         case "items":
             return _named(action.items, path)

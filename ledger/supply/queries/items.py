@@ -219,7 +219,7 @@ def overdue(
     state: StateReader, at_ms: int, limit: int, after: tuple[int, int] | None = None
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
     """Returns up to `limit` shipments still in transit that were due before `at_ms`, earliest
-    first. `after` is the (due time, number) of the last shipment on the previous page."""
+    first. `after` is the (due time, event number) of the last shipment on the previous page."""
     start = b"" if after is None else SHIPMENT_DUE.key(*after)
     end = SHIPMENT_DUE.key(at_ms, 0)
     return _shipments(state, SHIPMENT_DUE.prefix, start, limit, end)

@@ -30,7 +30,7 @@ from ledger.supply.queries.items import event
 from ledger.supply.queries.quality import acknowledgements
 
 LOTS_READ_MAX: Final = 10_000
-"""The maximum number of lots that a query reads for one recall."""
+"""The most lots that a query reads for one recall. Beyond that, the result is cut short."""
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 _PIECE: Final = 10**-EXPONENT_MIN
@@ -43,8 +43,8 @@ the recalled one (`lot_unknown`), or it names no patient, as for ward stock (`no
 
 
 class DispensingCursor(NamedTuple):
-    """A position in the list of events that dispensed recalled goods: the last `lot` read, its
-    `position` in the recall's list of lots and products, and the last event's `number`."""
+    """A cursor in the list of events that dispensed recalled goods. It has the last `lot` read,
+    that lot's index (`position`) in the recall's list of lots, and the last event's `number`."""
 
     position: int
     lot: str
@@ -55,8 +55,8 @@ BEGINNING: Final = DispensingCursor(0, "", 0)
 
 
 class Dispensing(NamedTuple):
-    """What event `number` dispensed of a lot, wholly or in part: a count of packs with serial
-    numbers (`pieces`), and an `amount` without them."""
+    """The goods of one `lot` that event `number` gave to a patient, in whole or in part. `pieces`
+    counts packs with serial numbers, and `amount` is the quantity without serial numbers."""
 
     lot: str
     number: int
@@ -76,8 +76,8 @@ class DispensingsPage(NamedTuple):
 
 class Progress(NamedTuple):
     """One member's progress in a recall. `held` is the recalled quantity that it has or is to
-    receive, and `dispensed` the quantity that it dispensed in full. `dispensings` counts its
-    dispensing events, including partial ones, and `acknowledgement` is its response, if any."""
+    receive, and `dispensed` what it gave to patients, excluding partly used packs. `dispensings`
+    counts all its dispensing events, and `acknowledgement` is its response, if any."""
 
     organization: str
     held: Totals
@@ -150,8 +150,8 @@ def searched_lots(
     """Yields (position, name, is_recalled) for each name to look up in the dispensing index.
 
     A position is an index in the recall's list of lots and products. `is_recalled` is True for the
-    recalled lots. It is False for their products and for `*`, under which events with an unknown
-    lot are indexed. The search resumes at `position`, after the name `after`.
+    recalled lots. It is False for their products and for the wildcard `*`, which list events with
+    an unknown lot or product. The search resumes at `position`, after the name `after`.
     """
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
@@ -256,7 +256,7 @@ def dispensings(
     index: Table[DispensingEntry, str, str, int] = DISPENSING,
 ) -> DispensingsPage:
     """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot.
-    `after` is the previous page's cursor. Pass `EXPORT` as `index` to list exports instead."""
+    `after` is the previous page's cursor. With the table `EXPORT` as `index`, it lists exports."""
     found: list[Dispensing] = []
     cursor = after
     recalled = {each.item_class for _, each in covered(state, recall)}
@@ -289,8 +289,8 @@ def dispensings(
 def _is_superseded(
     state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
 ) -> bool:
-    """Returns True if `captured` is a non-binding event that was later captured again as binding.
-    If `index`, the dispensing index, has both under `lot`, only the binding one is listed."""
+    """Returns True if the non-binding event `captured` was also captured as a binding event that
+    the dispensing `index` lists under `lot`. A recall then shows only the binding event."""
     view, member = decoded(state), captured.organization
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
     if captured.binding or twin is None or index.get(view, lot, member, twin.number) is None:

@@ -34,18 +34,19 @@ from ledger.supply.naming import names_in
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
 READINGS_LISTED_MAX: Final = 4_096
-"""The maximum number of temperature readings in a trace. Later events go on the next page."""
+"""The most temperature readings on one page of a trace. Further events go on the next page."""
 TRANSFORMATIONS_MAX: Final = 8
-"""The maximum number of consecutive transformations followed in either direction."""
+"""The most transformations in a row that a trace follows, toward ingredients or toward products."""
 LEGS_MAX: Final = 128
 """The maximum number of items and lots that a trace follows through transformations."""
 LOOK_BACK_MAX: Final = 256
-"""The maximum number of events read to find the container that an item was packed in earlier."""
+"""How many earlier events of an item a trace reads to find the container that the item was in. If
+none of them tells, the item counts as unpacked."""
 _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
-"""A function that returns the action at an index of a committed transaction, or None if that action
-does not record an EPCIS event."""
+"""A function that takes a committed transaction's ID and the index of one of its actions. It
+returns that action, or None if the action does not capture an EPCIS event."""
 
 
 class Step(Record, frozen=True):
@@ -68,8 +69,8 @@ Way = Literal["itself", "origin", "outcome"]
 class Leg(Record, frozen=True):
     """The part of a trace that lists the events of one item or lot, in chain order.
 
-    The first leg is the traced item. Every other leg is an input or output of the leg at index
-    `of`. `cut` is true if events or related goods were omitted.
+    The first leg is the traced item. Each other leg is an input or output of an earlier one, whose
+    index in the trace is `of`. `cut` is true if events or related goods were omitted.
     """
 
     subject: str
@@ -91,7 +92,7 @@ class Trace(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class _Packing:
-    """A period that an item spent in `container`, from event `start` to event `end` inclusive.
+    """An item's stay in `container`, from event number `start` to event number `end` inclusive.
     `emptied` is true if it ended because the whole container was emptied."""
 
     container: str
@@ -128,8 +129,8 @@ class _Tracer:
         return Trace(tuple(self.legs), self.cut, last)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
-        """Adds to the trace the events of the item or lot in `branch` that follow event number
-        `after`. Returns the goods to trace next: those that it was made from or went into."""
+        """Adds one item or lot, `branch.subject`, to the trace, with its events after number
+        `after`. Returns the goods to trace next, which transformations link to that item or lot."""
         steps: dict[int, Step] = {}
         self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
@@ -202,7 +203,7 @@ class _Tracer:
     def _packings(
         self, subject: str, history: History, first: int, last: int
     ) -> Iterator[_Packing]:
-        """Yields the periods that an item spent in containers between events `first` and `last`."""
+        """Yields each stay of an item in a container, from event number `first` to `last`."""
         inside = self._inside_before(subject, history, first)
         for number, event in self._events(subject, history, first, last):
             if not is_effective(event) or event.parent == subject:
@@ -227,8 +228,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns the period that an item spent in `container`, from event number `start` to
-        `last`. The period ends earlier if the container's history shows that it was emptied."""
+        """Returns an item's stay in `container`, as a range of event numbers from `start` to
+        `last`. If an event in that range emptied the container, the stay ends with that event."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
