@@ -1,4 +1,4 @@
-"""Serves the node's metrics on a port of their own, and measures the machine at each scrape.
+"""Collects process and disk metrics, and serves the node's metrics on a port apart from the API.
 
 A scraper cannot renew the API's short-lived tokens, and should not have a principal's rights.
 """
@@ -29,7 +29,7 @@ TOKEN_BYTES_MIN: Final = 16
 
 
 class MachineCollector(Collector):
-    """A Prometheus collector for the node's disk and files. A scrape runs it in a thread."""
+    """A Prometheus collector, run in a thread, for disk space, TLS expiry and backup time."""
 
     def __init__(self, directory: Directory, config: NodeConfig, api: Runner) -> None:
         self._directory = directory
@@ -56,8 +56,8 @@ class MachineCollector(Collector):
 def monitor(
     backend: Backend, directory: Directory, config: NodeConfig, api: Runner
 ) -> list[Coroutine[Any, Any, None]]:
-    """Registers the process and disk metrics, and adds the metrics port, if configured, to the HTTP
-    server `api`. Returns the coroutines that serve the port. Raises `OperatorError`."""
+    """Registers process and disk metrics, and adds the metrics port, if any, to the HTTP server
+    `api`. Returns coroutines that serve the port. Raises `OperatorError` for a bad token file."""
     ProcessCollector(registry=backend.registry)
     backend.registry.register(MachineCollector(directory, config, api))
     if config.metrics_listen is None:

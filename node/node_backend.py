@@ -218,7 +218,9 @@ class NodeBackend:
             await objects.finish_erasures(erased, erased_ms)
         if erasure and any(self._node.unreached()):
             if self.health.is_behind():
-                raise Busy("chain.behind", "this node must catch up before it can attest")
+                raise Busy(
+                    "chain.behind", "this node must catch up before it can attest to an erasure"
+                )
             raise CopiesRemainError
 
     # Status.

@@ -43,8 +43,8 @@ T = TypeVar("T")
 READERS: Final = 8
 ROUND_S: Final = 0.5
 LISTED_PER_S: Final = 2_000
-"""The pause between rounds of uploads grows by one second for this many attachments that wait to be
-moved to the object store, because every round lists them all."""
+"""Each round of uploads first lists all attachments that are waiting to be moved to the object
+store. To limit that cost, the pause between rounds grows by one second per this many listed."""
 CHECK_ROUNDS: Final = 60
 """How often an idle node checks the object store, in rounds of `ROUND_S` seconds."""
 RETRIED_MAX: Final = 128
@@ -58,10 +58,12 @@ FRESH_ROUNDS: Final = 600
 """Attesting an erasure requires a recent comparison of all objects with the attachment store. This
 is the comparison's maximum age: five minutes, counted in half-second rounds."""
 RETRY_ROUNDS: Final = 14_400
-"""If attesting an erasure times out, the retry can be an hour later. So the comparison of objects
-with the attachment store then stays valid for this many half-second rounds (two hours)."""
+"""Attesting an erasure requires a recent comparison of all objects with the attachment store. If
+attesting times out while it waits for one, it may not be retried for an hour. The comparison
+therefore counts as recent for this many half-second rounds (two hours) after such a timeout."""
 GUEST_S: Final = 0.2
-"""How long a thread outside the object store's own pools waits for its turn to read an object."""
+"""How long one of the node's general worker threads waits for its turn to read from the object
+store before the read fails as busy."""
 LOCAL: Final = "local"
 """The value to pass to `medlock node declare-storage` if a node has no object store."""
 _THREADS: Final = "medlock-objects"
@@ -97,9 +99,9 @@ class ObjectMover:
         return self._readers if any(map(self._attachments.is_moved, hashes)) else None
 
     def _read(self, digest: bytes, start: int, size: int) -> bytes:
-        """Reads a byte range of an attachment from the object store. Threads that do not belong to
-        this class read one at a time, so that a slow object store cannot tie up all of the node's
-        workers."""
+        """Reads a byte range of an attachment from the object store. Only one of the node's general
+        worker threads may do so at a time, so that a slow object store cannot tie up all of them.
+        This class's own threads are exempt."""
         if threading.current_thread().name.startswith(_THREADS):
             return self._objects.read(digest, start, size)
         if not self._guest.acquire(timeout=GUEST_S):
@@ -161,9 +163,9 @@ class ObjectMover:
         """Requests a comparison of all objects with the attachment store, because restoring the
         object store from a backup can bring erased objects back.
 
-        The comparison must begin after `erased_ms`, the block time at which an erasure ended. It
-        can take minutes, so it also serves all other erasures up to `tip_ms`, the latest block
-        time.
+        The comparison must begin after `erased_ms`, the block time at which an erasure ended.
+        Because a comparison can take minutes, the same one is used for every other erasure that
+        ended by `tip_ms`, the latest block time.
         """
         if self._rounds > self._fresh_until:
             self._is_reconciled = False
@@ -174,8 +176,9 @@ class ObjectMover:
         """Returns once the object store has no copy of any erased attachment. Raises `Busy` if that
         cannot be confirmed now.
 
-        The hashes in `erased` are looked up again, in case the object store was restored from a
-        backup. Also waits for a check of all objects that began after the block time `erased_ms`.
+        Restoring the object store from a backup can bring deleted objects back. So this checks that
+        the attachment hashes in `erased` have no objects, and waits for a scan of all objects that
+        began after `erased_ms`, the block time at which the erasure ended.
         """
         try:
             for _ in range(ERASURE_ROUNDS):
@@ -245,9 +248,10 @@ class ObjectMover:
         attachments.mark_moved(digest, size)
 
     def _reconcile(self) -> None:
-        """Compares the object store with the attachment store's index, because either may have been
-        restored from a backup. Deletes the objects of erased attachments, corrects the index, and
-        sets `self.unnamed` to an object that no block refers to, if any."""
+        """Compares the objects with the list of attachments moved to the object store, because
+        either may have been restored from a backup. Deletes the objects of erased attachments and
+        corrects the list. Sets `self.unnamed` to the hash of an object that no block refers to, if
+        any."""
         attachments, unnamed, requested_ms = self._attachments, None, self._requested_ms
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
@@ -267,8 +271,8 @@ class ObjectMover:
 
     def _retry_awaited(self) -> None:
         """Looks for awaited attachments in the object store, in case their objects were only
-        temporarily corrupt or missing. Fetching them from peers may not work, because peers with
-        the same storage provider may have dropped their copies too."""
+        temporarily corrupt or missing. Peers may be unable to supply them, because a fault at a
+        shared storage provider affects the peers' copies too."""
         hashes = self._attachments.awaited(self._retried_up_to, RETRIED_MAX)
         self._retried_up_to = hashes[-1] if len(hashes) == RETRIED_MAX else b""
         for digest in self._until_closed(hashes):
@@ -346,7 +350,8 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectSto
     if url is None or path is None:
         if directory.objects_path.exists():
             raise ObjectsLeftBehind(
-                f"storage.objects is not set, but {directory.objects_path} shows past use of it"
+                f"storage.objects is not set, but {directory.objects_path} shows that this node "
+                "has used an object store"
             )
         return None
     try:
@@ -369,8 +374,8 @@ def open_mover(
     directory: Directory, config: NodeConfig, member: str, attachments: AttachmentStore
 ) -> Iterator[ObjectMover | None]:
     """Yields an `ObjectMover` for the configured object store, or None if there is none. Raises
-    `OperatorError` if the object store must not be used, but not if it is merely unreachable,
-    because the node can vote without it."""
+    `OperatorError` for a problem that retrying cannot solve, such as denied access. An unreachable
+    object store is not an error, because the node can vote without it."""
     objects = connect(directory, config, member)
     if objects is None:
         if any(attachments.moved()) or attachments.erased_objects():

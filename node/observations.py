@@ -12,12 +12,12 @@ from node.condition import Refused, StuckConsumer, Unaccepted
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
 RECENT_ATTACHMENTS_MAX: Final = 16_384
-"""The maximum number of newly committed attachments that can be missing without being reported yet.
-It is high because an observer initially lacks all attachments of a new block."""
+"""A missing attachment is not reported until some time after its commit. This limits how many such
+attachments are tracked. It is high because an observer initially lacks all of a new block's."""
 
 
 class Observations:
-    """Recent events that affect a node's readiness. A newly started node counts as behind."""
+    """Recent events that affect a node's readiness. At first, the node counts as not caught up."""
 
     def __init__(self, now_s: float) -> None:
         self._behind_since: float | None = float("-inf")
@@ -58,7 +58,8 @@ class Observations:
         self._recent.extend((now_s, each) for each in missing)
 
     def behind_s(self, now_s: float, *, is_behind: bool) -> float | None:
-        """Records whether the node is behind. Returns the seconds since it fell behind, or None."""
+        """Records whether the node lags behind its peers. Returns for how many seconds it has
+        lagged, or None if it is caught up."""
         if not is_behind:
             self._behind_since = None
             return None
@@ -80,8 +81,9 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """Returns the height, error code and age of the latest decided block if this node had found
-        its proposal invalid, and otherwise None."""
+        """If this node found the latest decided block that it validated to be invalid, returns the
+        block's height, the error code and the seconds since the decision. Otherwise returns
+        None."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused

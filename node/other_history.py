@@ -1,4 +1,4 @@
-"""Notices when a quorum has certified another block at a height that this node has decided."""
+"""Detects a fork: a peer's certificate for a block that conflicts with one in this node's chain."""
 
 from collections.abc import Iterator
 from functools import partial

@@ -67,8 +67,8 @@ class Reloader:
         readdress: Callable[[Mapping[str, str]], None],
     ) -> None:
         """`config` is the configuration in use, and `reread` loads it again from disk. A reload
-        also checks the `registered` keys, renews the TLS certificate of the HTTP server `runner`,
-        and calls `readdress` with the peer addresses that override those on the chain."""
+        also validates the `registered` sign-in keys and gives the HTTP server `runner` its current
+        TLS certificate. It passes the configured peer addresses, by member ID, to `readdress`."""
         self._directory = directory
         self._config = config
         self._reread = reread
@@ -121,8 +121,8 @@ class Reloader:
         return _Prepared(config, certificate, sink)
 
     def _apply(self, prepared: _Prepared) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """Applies a reloaded configuration. Returns the names of the changed settings that took
-        effect, and of those that need a restart."""
+        """Applies `prepared`, a reloaded and validated configuration. Returns the names of the
+        changed settings that took effect, and of those that need a restart."""
         old, new = self._config, prepared.config
         differing = {name for name in SETTINGS if getattr(old, name) != getattr(new, name)}
         changed = {name for name in differing if SETTINGS[name].reloads}

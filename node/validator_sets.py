@@ -52,9 +52,9 @@ class RemovalStatus:
         self._seen: tuple[ValidatorSet, int | None] | None = None
 
     def document(self, replica: Replica) -> dict[str, Any] | None:
-        """Returns, for the node's status, the height at which this member was removed from the
-        validator set and whether its node can stop safely. Returns None if the member is a
-        validator or never was one."""
+        """Returns a JSON object for the node's status report: the height at which this member was
+        removed from the validator set, and whether its node can stop safely. Returns None if the
+        member is a validator or never was one."""
         validators = replica.tip.validators
         if self._seen is None or self._seen[0] != validators:
             self._seen = validators, self._lost_at(validators, replica.tip.header.height)

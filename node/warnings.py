@@ -1,8 +1,8 @@
-"""Declares the problems that need an operator's attention although the node may still be ready.
+"""Defines node warnings: problems that need an operator's attention even if the node is ready.
 
-`status`, the log and the `medlock_warnings` metric all show this one list. To add a warning, add
-its code here, to `docs/reliability.md` and to the web app's `network.warnings` texts, and append a
-function that yields it to `Health.warning_sources`.
+The node's status, its log and the `medlock_warnings` metric all show the same warnings. To add one,
+add its code here, to `docs/reliability.md` and to the web app's `network.warnings` texts, and
+append a function that yields it to `Health.warning_sources`.
 """
 
 from typing import Final, Literal, get_args

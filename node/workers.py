@@ -35,11 +35,11 @@ def using(workers: Workers) -> Iterator[None]:
 async def run_sized(
     workers: Workers, work: Callable[[], T], *, is_small: bool, lock: "RLock | None" = None
 ) -> T:
-    """Runs `work` in one of the `workers` or, if it `is_small`, directly in the event loop, where
-    it costs less than a switch to a thread.
+    """Runs `work` in one of the `workers`. If `is_small` is true, runs it directly in the event
+    loop instead, which costs less than switching to a thread.
 
-    Small work takes about a millisecond and never syncs a file. If it needs a `lock` that another
-    thread has, it runs in a worker too, so that the event loop never waits.
+    Small work must take about a millisecond and never sync a file. If the work needs a `lock` that
+    another thread holds, a worker runs it after all, so that the event loop never waits.
     """
     if not (is_small and isinstance(workers, ThreadWorkers)):
         return await workers.run(work)

@@ -1,14 +1,14 @@
 """The gossip protocol: decides which transactions are sent to which peer, in which batches.
 
-Gossip goes to validators, and observers receive transactions in proposals. With at most
-`full_push_validators_max` validators, the node that receives a transaction from a client pushes it
-to them. With more validators, that node announces the ID, and each validator that lacks the
-transaction requests it from one announcer at a time. A node forwards a transaction only to peers
-that are not connected to the node it came from, so that it crosses each connection once.
+Gossip goes to validators, and observers receive transactions in proposals. In a small network (see
+`GossipLimits`), the node that receives a transaction from a client pushes it to all validators. In
+a larger one, that node announces the ID, and each validator that lacks the transaction requests it
+from one announcer at a time. A node forwards a transaction only to peers that are not connected to
+the node it came from, so that it crosses each connection once.
 
-Any of these messages can be dropped, so transactions that remain pending are offered again
-(`Reminders`). Repeated offers carry only IDs, because resending everything would keep an overloaded
-mesh overloaded. This module does no I/O and treats transactions as opaque.
+Any of these messages can be dropped, so transactions that remain pending are periodically offered
+again. Repeated offers carry only IDs, because resending everything would keep an overloaded mesh
+overloaded. This module does no I/O and treats transactions as opaque.
 """
 
 import math
@@ -103,7 +103,7 @@ class Gossip:
         self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
     ) -> None:
         """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
-        client). Peers in `direct` are skipped, because the source is connected to them."""
+        client). `direct` lists the peers that are connected to `source` and so need no copy."""
         if self._wanted:
             self._settle(identifier)
         for member, peer in self._peers.items():
@@ -143,7 +143,7 @@ class Gossip:
             self._settle(identifier)
 
     def flush(self, now_s: float, send: Send) -> None:
-        """Sends queued gossip to each peer. Anything that does not fit stays queued, in order."""
+        """Passes queued gossip to `send`. What `send` has no room for stays queued, in order."""
         self._ask_others(now_s)
         encoded: dict[tuple[bytes, ...], tuple[int, bytes]] = {}
         for member, peer in self._peers.items():

@@ -82,7 +82,7 @@ class Listener:
         await self._web.shutdown(timeout=self._limits.close_s)
 
     async def run(self, handshake: Handshake) -> None:
-        """Accepts connections until canceled."""
+        """Accepts connections until canceled, and passes each upgraded WebSocket to `handshake`."""
         assert self._socket is not None, "not open"
         async with asyncio.TaskGroup() as tasks:
             while True:

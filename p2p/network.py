@@ -224,7 +224,7 @@ class Network:
             self._disconnect(peer, "banned")
 
     def cut(self, members: Collection[str]) -> None:
-        """Drops and blocks connections to `members`, and unblocks all other members."""
+        """Simulates a partition: disconnects and blocks `members`, and unblocks all others."""
         self._cut = frozenset(members)
         for member in sorted(self._cut & self._peers.keys()):
             self._disconnect(self._peers[member], "cut")
@@ -357,7 +357,9 @@ class Network:
         )
 
     def _adopt(self, connection: Connection, certificate: bytes | None) -> bool:
-        """Makes `connection` the active one for its peer and channel. Returns whether it did."""
+        """Makes `connection` the active one for its peer and channel, unless the peer or the TLS
+        `certificate` that it presented is no longer trusted, or an existing connection takes
+        precedence. Returns whether it did."""
         peer = self._peers.get(connection.member)
         if peer is None or self._rejection_code(connection.member):
             return False

@@ -1,9 +1,9 @@
 """The size-limited send queue of one connection.
 
 When it is full, droppable frames (announcements, which are repeated anyway) are evicted, oldest
-first. If that is not enough, the new frame is not queued. The consensus connection is then closed,
-since the peer gets a retransmission when it reconnects. On the bulk channel, the caller keeps the
-frame and retries.
+first. If that is not enough, the new frame is not queued. On the consensus channel, the connection
+is then closed, which is safe because consensus messages are sent again when the peer reconnects. On
+the bulk channel, the caller keeps the frame and retries.
 """
 
 from collections import deque
@@ -73,8 +73,8 @@ class Outbox:
         return queue[0].due_s if queue else None
 
     def take(self, now_s: float, bytes_max: int, frames_max: int) -> list[Frame]:
-        """Removes and returns the frames for the next WebSocket message: one of any size, or
-        several that together fit in `bytes_max`. A ping or pong is always returned alone."""
+        """Removes and returns due frames for the next WebSocket message, within both limits. A
+        frame that exceeds `bytes_max` is returned alone, as is a ping or pong."""
         taken: list[Frame] = []
         size = 0
         while len(taken) < frames_max:

@@ -10,7 +10,7 @@ class Bucket:
         self._at_s = now_s
 
     def take(self, amount: float, now_s: float) -> float:
-        """Takes `amount` tokens, going into debt if needed. Returns the seconds to repay it."""
+        """Takes `amount` tokens, even on credit. Returns the seconds until any debt is repaid."""
         refilled = self._level + (now_s - self._at_s) * self._per_s
         self._level = min(self._per_s, refilled) - amount
         self._at_s = now_s

@@ -1,7 +1,7 @@
 """Mutual TLS 1.3 that trusts only the members' own certificates.
 
-OpenSSL rejects unknown certificates during the handshake. The accepted certificate is then compared
-byte for byte with the members', so one that a member issued to someone else is useless.
+OpenSSL rejects unknown certificates during the handshake, but could accept one that a member issued
+to someone else. So the peer's certificate must also match a member's byte for byte.
 """
 
 import os

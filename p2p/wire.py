@@ -92,7 +92,7 @@ class Request(Record, frozen=True):
 
 
 class BlockRequest(Record, frozen=True):
-    """A request for up to `limit` certified blocks. The response is a `BlockRange`."""
+    """Requests up to `limit` certified blocks from `from_height` on. A `BlockRange` answers it."""
 
     request: RequestNumber
     from_height: Height
@@ -121,7 +121,7 @@ class BlockRange(Record, frozen=True):
 
 
 class ReadIndexRequest(Record, frozen=True):
-    """Asks a validator for the highest possibly committed height (see `ReadIndexResponse`)."""
+    """Asks a validator for the highest height that it has committed or sent a Commit vote for."""
 
     round: Unsigned
 
@@ -151,7 +151,7 @@ class AttachmentPart(Record, frozen=True):
 
 
 class AttachmentChunk(Record, frozen=True):
-    """As many of the requested attachments as fit, in order. The last may be truncated."""
+    """The requested attachments in order, up to the requested size. The last may be truncated."""
 
     request: RequestNumber
     parts: Annotated[
@@ -186,8 +186,8 @@ DiskLevel = Literal["enough", "scarce", "low", "full"]
 
 
 class DiskReport(Record, frozen=True):
-    """The sender's free disk space. `days_left` estimates when it will start rejecting writes, and
-    is None if no growth has been measured."""
+    """A node's report of its free disk space. `days_left` estimates when the node will start
+    rejecting writes, and is None if its disk usage has not been seen to grow."""
 
     level: DiskLevel
     free_percent: Annotated[int, Meta(ge=0, le=100)]

@@ -78,8 +78,8 @@ class Administrators:
         return voters
 
     def act(self, member: str, action: Action, attempts: Attempts) -> None:
-        """Submits `action` in the name of `member` to a random running node. `attempts` tracks each
-        member's last submission. If that is very recent, nothing is sent."""
+        """Submits `action` in the name of `member` to a random running node, and records it in
+        `attempts`. Does nothing if the member's previous attempt was too recent to retry."""
         cluster = self._cluster
         tried_s, last = attempts.get(member, (0.0, None))
         waits_s = RETRY_S if last is not None and last.state == "pending" else REJECTED_PAUSE_S

@@ -16,7 +16,7 @@ from simulator.runtime.network import Frame
 class Adversary:
     """Controls a Byzantine node. The base class sends every frame unchanged.
 
-    Override `outgoing` or `consensus` to rewrite frames, and `begin` to act independently. An
+    Override `outgoing` or `consensus` to rewrite frames, and `begin` to send extra messages. An
     adversary has its member's keys, the whole simulation and its own random stream.
     """
 
@@ -33,7 +33,7 @@ class Adversary:
         self.simulation, self.machine, self.rng = simulation, machine, rng
 
     def begin(self) -> None:
-        """Called each time the Byzantine node starts. Override it to act independently."""
+        """Called each time the Byzantine node starts. Override it to schedule extra messages."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """Returns the frames to send instead of `frame`; an empty result drops it."""
@@ -78,7 +78,8 @@ class Adversary:
         to: Sequence[str] = (),
         key: SigningKey | None = None,
     ) -> None:
-        """Signs `message` and sends it directly to the machines in `to`, by default all peers."""
+        """Signs `message` with `key` (by default the member's own) and sends it, with `block` if
+        given, to the machines in `to` (by default all peers)."""
         process = self.machine.process
         if process is None or not process.alive:
             return

@@ -1,4 +1,4 @@
-"""Parameter changes and rule activations, which administrators retry until they are decided."""
+"""Makes simulated administrators pass parameter changes and rule activations, with retries."""
 
 from dataclasses import dataclass, field
 
@@ -33,7 +33,8 @@ class Amendments:
         self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
-        """Makes the members vote for the rules activation `subject`, even if too few support it."""
+        """Makes the members vote for the rules activation `subject`, even if too few nodes run
+        software that supports the new rules."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
         self._request(subject)
 

@@ -56,7 +56,7 @@ class Clients:
         self._report = report
 
     def deliver(self, process: NodeProcess, submission: Submission) -> None:
-        """Starts a client that sends `submission` to a running node."""
+        """Starts a client that sends `submission` to the running node `process`."""
         task = self._loop.create_task(
             self._wait(process, submission),
             name=f"client of {submission.node}",

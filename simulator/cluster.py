@@ -138,7 +138,7 @@ class ParameterHistory:
 
 
 class Cluster:
-    """The base class of `Simulation`, which lets observers and adversaries inspect the network."""
+    """The base class of `Simulation`, which lets checkers and adversaries inspect the network."""
 
     def __init__(
         self,

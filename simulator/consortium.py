@@ -74,7 +74,8 @@ class Consortium:
     def bundle(
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
-        """Returns a signed transaction with `count` actions, each returned by `make(nonce)`."""
+        """Returns a signed transaction with `count` actions. `make` builds each action from unique
+        bytes. By default, each registers a new principal."""
         actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 

@@ -1,4 +1,4 @@
-"""Validator set and key changes, which administrators retry until they are on the chain."""
+"""Makes simulated administrators add and remove validators and rotate their keys, with retries."""
 
 from collections import Counter
 from collections.abc import Callable, Collection
@@ -17,7 +17,8 @@ from simulator.consortium import announce_action
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The most membership changes pending at a time. Each can double the possible validator sets."""
+"""The most membership changes pending at a time. It is small because each pending change doubles
+the number of validator sets that could result, all of which are checked for safety."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",

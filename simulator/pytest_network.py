@@ -18,7 +18,7 @@ from simulator.runtime.disk import Loss
 from simulator.simulation import WAIT_S, NotReached, Simulation
 
 POLL_S: Final = 0.01
-"""The polling interval of `until`, in virtual seconds."""
+"""How often `MedlockNetwork.until` checks its condition, in virtual seconds."""
 CONNECTED_S: Final = 5.0
 LAST_EVENTS: Final = 20
 

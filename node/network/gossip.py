@@ -62,7 +62,7 @@ HARMLESS: Final = frozenset(
         "transaction.unknown_sender",
     }
 )
-"""The admission errors for which a peer is not penalized, since it may be at another height."""
+"""The admission errors that are not penalized, because the peer may just be at another height."""
 FORGED: Final = frozenset({"card.altered", "certificate.not_owned", "readiness.wrong_signature"})
 """Error codes for forged signatures inside actions. A peer that relays these is penalized."""
 FAULT_POINTS: Final = 10
@@ -248,10 +248,11 @@ class Gossip:
             self._arrived.set()
 
     async def take_from_inbox(self, raws: Sequence[bytes]) -> list[Offered]:
-        """Returns a proposed block's encoded transactions, `raws`, ready for admission.
+        """Pairs each of a proposed block's encoded transactions, `raws`, with its inline
+        attachments.
 
-        Some may still be in the queue of transactions gossiped by peers. Those are removed from it
-        and returned with their inline attachments. Waits for any batch that is being admitted.
+        Attachments are found only for transactions that a peer has gossiped and that still await
+        admission. These are removed from the inbox. Waits for any batch that is being admitted.
         """
         items = [self._inbox.pop(raw, None) for raw in raws]
         for arrival in items:

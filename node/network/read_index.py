@@ -17,7 +17,8 @@ from p2p.wire import ReadIndexRequest, ReadIndexResponse, encode
 CONFIRM_S: Final = 1.0
 """How long a read waits for validators to report their heights and for this node to catch up."""
 ASK_ALL_S: Final = 0.02
-"""How long to wait for heights from the validators that last formed a quorum, before asking all."""
+"""A read first asks only the validators that formed the last quorum for their chain heights. If
+they have not all answered after this long, it asks every validator."""
 
 
 @dataclass(slots=True)
@@ -54,8 +55,8 @@ class ReadIndex:
         return shared.is_confirmed
 
     def respond(self, member: str, request: ReadIndexRequest) -> None:
-        """Tells the peer `member` the highest height that this validator has committed or sent a
-        Commit vote for. Sends nothing if this node's vote record may lack a vote."""
+        """Tells the peer `member` the highest height that this node has committed or sent a Commit
+        vote for. Sends nothing if it is an observer or its vote record is unreliable."""
         if (height := self._replica().read_index) is not None:
             self._mesh.send(member, Channel.BULK, *encode(ReadIndexResponse(request.round, height)))
 

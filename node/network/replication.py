@@ -72,15 +72,15 @@ OBJECT_READS_MEMBER_MAX: Final = 8
 POLL_S: Final = 0.1
 """How often to check whether a request for a missing attachment should be repeated."""
 OBTAIN_S: Final = 4.0
-"""The time that a reader waits for attachments. A download that has begun continues afterward."""
+"""How long a client's read waits for missing attachments. Downloads in progress then continue."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
-"""The longest pause between scans for missing attachments, reached if none arrive."""
+"""The pause between scans for missing attachments grows to this limit while none arrive."""
 
 
 class _Reason(NamedTuple):
-    """The member (`owner`) for which an attachment is fetched, and the quota `account` to charge.
-    `size` is the size that the peer offered, if any."""
+    """Why an attachment is fetched: a transaction of the member `owner` needs it. `account` is the
+    quota account to charge, and `size` is the size that a peer stated in its offer, if any."""
 
     owner: str
     account: bytes
@@ -115,11 +115,11 @@ class Replication:
         declared_size: Callable[[bytes], int | None],
         bytes_max: Callable[[], int],
     ) -> None:
-        """Of the two thread pools, `workers` handles downloads for votes and blocks, and `serving`
-        handles peers' requests and offers. `objects` reads from the object store. `arrived` is
-        called with the hashes of attachments that this node or a peer now has. `declared_size`
-        returns an attachment's size according to its transaction, and `bytes_max` returns the
-        largest size allowed."""
+        """Of the two thread pools, `workers` stores attachments that votes and blocks need, and
+        `serving` handles peers' requests and offers. `objects` reads from the object store.
+        `arrived` is called with the hashes of attachments that this node or a peer now has.
+        `declared_size` returns an attachment's size according to its transaction, and `bytes_max`
+        returns the largest size allowed."""
         self._me = me
         self._mesh = mesh
         self._attachments = attachments
@@ -225,8 +225,8 @@ class Replication:
             )
 
     async def obtain(self, absent: Sequence[bytes]) -> None:
-        """Fetches committed attachments for a reader. Returns once each is stored or erased, and
-        raises `Busy` after `OBTAIN_S`."""
+        """Fetches committed attachments that a client wants to read, given their hashes (`absent`).
+        Returns once each is stored or erased. Raises `Busy` after `OBTAIN_S`."""
         done = asyncio.Event()
         waiting = self._readers[done] = set(absent)
         try:
@@ -241,7 +241,7 @@ class Replication:
                     absent = [each for each in absent if each in waiting]
         except TimeoutError:
             raise Busy(
-                "attachment.missing", "no connected node has sent this node the content yet"
+                "attachment.missing", "the content has not arrived from a peer yet; retry later"
             ) from None
         finally:
             del self._readers[done]
@@ -291,8 +291,8 @@ class Replication:
             self._woken.set()
 
     def _within_rate(self, member: str, hints: int) -> bool:
-        """Counts `hints` more attachments that `member` has announced or offered. Returns False,
-        and penalizes the member, if it has exceeded its rate limit."""
+        """Adds `hints`, a number of attachments that `member` has just announced or offered, to its
+        rate limit count. Returns False, and penalizes the member, if it is over the limit."""
         peer, now_s = self._peer(member), self._now_s()
         if now_s < peer.ignored_until_s:
             self._mesh.penalize(member, FLOOD_POINTS, "attachment.flood")
@@ -414,7 +414,8 @@ class Replication:
         return any(peer.offers for peer in self._peers.values())
 
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
-        """Sends attachment requests to the available peers, one at a time per peer and purpose."""
+        """Starts requests for attachments in the task group `tasks`. Each peer has at most one
+        request in progress for each `Subject` (reason for requesting)."""
         now_s = self._now_s()
         connected = self._mesh.connected(Channel.BULK)
         for member in self._peers.keys() - set(connected):
@@ -649,7 +650,7 @@ class Replication:
 
 def _is_complete(request: AttachmentRequest, response: AttachmentChunk) -> bool:
     """Returns whether a response has all requested attachments or the requested number of bytes.
-    This stops a peer from tying up a large download by sending one byte at a time."""
+    Anything less is a failure, so that a peer cannot stall a download by sending single bytes."""
     if len(response.parts) > len(request.hashes):
         return False
     last = response.parts[-1]

@@ -16,8 +16,7 @@ from p2p.wire import (
 OUTSTANDING_MAX: Final = 256
 RESPONSE_S: Final = 5.0
 _NUMBERS: Final = 2**32
-"""The value at which the IDs of requests to peers wrap around. ID 0 marks an unrequested
-message."""
+"""The value at which request IDs wrap around. ID 0 marks a block that was sent unrequested."""
 
 PeerRequest: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
 PeerResponse: TypeAlias = BlockRange | AttachmentChunk

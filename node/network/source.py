@@ -22,13 +22,13 @@ HINTS_PER_S: Final = 1 << 15
 """The most attachment hashes that a peer may announce per second."""
 PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
-"""The longest pause before a peer is asked for attachments again. Each failure doubles it."""
+"""A peer that fails an attachment request is skipped for a time that doubles up to this limit."""
 PROMPT_S, SLOW_S = 0.25, 0.5
 """More attachment data is requested from a peer after it responds within `PROMPT_S`, and less after
 it takes longer than `SLOW_S`."""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
-"""The fewest bytes requested from a slow peer. Less would waste a high-latency link."""
+"""The fewest attachment bytes requested from a slow peer, so that round trips are not wasted."""
 PROBE_BYTES: Final = 8 << 10
 """The bytes requested from a peer after a timeout. It is small, so that even a slow link can
 deliver the responses to several concurrent requests in time."""

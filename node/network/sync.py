@@ -36,8 +36,8 @@ FAULT_POINTS: Final = 50
 PAUSE_S: Final = 0.2
 """The pause before retrying after a peer sent invalid blocks."""
 PEER_TIMEOUT_S: Final = 0.5
-"""How long to wait for one peer's blocks before also asking another. The wait grows with the last
-response time, because on a slow link a second response would only delay the first."""
+"""How long to wait for one peer's blocks before also asking another. If twice the last response
+time is longer, that is used, because two responses on a slow link would delay each other."""
 
 Found = TypeVar("Found")
 Range = tuple[str, list[tuple[Block, Certificate]]]
@@ -133,9 +133,9 @@ class Sync:
                 ahead = await self._fetch(self._height())
 
     def _not_polled(self) -> list[str]:
-        """Returns the observers to skip when polling peers for a block that may not exist yet, so
-        that idle observers do not all poll each other. One observer is still polled each time, in
-        case it has become a validator."""
+        """Returns the peers not to ask when this node polls for a block that may not exist yet.
+        These are the observers, which would otherwise all poll each other while idle. A different
+        observer is still asked each time, in case it has become a validator."""
         connected = self._mesh.connected(Channel.BULK)
         observers = [each for each in connected if each not in self._validators()]
         if self._target >= self._height() or len(observers) in {0, len(connected)}:
@@ -223,7 +223,8 @@ class Sync:
     async def _ask_one(
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
-        """Calls `ask` for one peer. On an invalid response, penalizes the peer and returns None."""
+        """Returns the result of `ask(member)`, which requests blocks from that peer. If the
+        response is invalid, penalizes the peer and returns None."""
         try:
             return await ask(member)
         except InvalidMessage as error:

@@ -17,9 +17,9 @@ from limits.queue import FairQueue
 COMMITTED: Final = ""
 """The placeholder member ID under which missing attachments of committed blocks are queued."""
 VOTE: Final = "?"
-"""The placeholder member ID under which attachments needed only for a vote are queued."""
+"""The placeholder member ID for downloads of attachments that only a proposed block refers to."""
 READ: Final = "!"
-"""The placeholder member ID under which committed attachments that a reader needs are queued."""
+"""The placeholder member ID for downloads of committed attachments that a client wants to read."""
 EXAMINED_MAX: Final = 4_096
 """The most attachments considered for one request, to avoid blocking the event loop."""
 OVERDUE_S: Final = 1.0
@@ -27,8 +27,8 @@ OVERDUE_S: Final = 1.0
 VOTE_OVERDUE_S: Final = 0.25
 """How long a request for attachments that a vote needs may stall before another peer is asked."""
 UNVERIFIED_S_MAX: Final = 30.0
-"""The time after which another peer is asked for an attachment that no vote needs, even though the
-download is progressing. It applies only if none of the sending peers is known to be honest."""
+"""After this long, a download that is still progressing is also requested from another peer, in
+case its data is false. Not applied if a vote needs it or more than f validators are sending it."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
@@ -50,8 +50,8 @@ class _Want:
 
 
 class Wanted:
-    """The queue of attachments to fetch. Each member's transactions can add up to `own_max`
-    attachments. Those that a vote needs are not limited."""
+    """The queue of attachments to fetch. At most `own_max` attachments are queued for each member's
+    transactions, but that limit does not apply to attachments that a vote needs."""
 
     def __init__(self, own_max: int) -> None:
         self.own_max = own_max
@@ -81,8 +81,8 @@ class Wanted:
 
     @property
     def owners_count(self) -> int:
-        """The number of groups of attachments being fetched. There is one group for each member's
-        transactions, and one each for votes, committed blocks and readers."""
+        """The number of download queues in use. There is one for each member's transactions, and
+        one each for proposed blocks, committed blocks and clients' reads."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
@@ -130,7 +130,8 @@ class Wanted:
             self._asked.pop(digest, None)
 
     def retain(self, named: Container[bytes]) -> None:
-        """Stops fetching uncommitted attachments, except those in `named` or needed for a vote."""
+        """Stops fetching attachments for transactions, unless their hash is in `named`, the hashes
+        that pending transactions still refer to, or a vote needs them."""
         for digest, want in list(self._wants.items()):
             is_for_transaction = want.owner not in {COMMITTED, READ, VOTE}
             if is_for_transaction and digest not in self._urgent and digest not in named:
@@ -147,8 +148,8 @@ class Wanted:
         """Selects attachments that a vote needs, and returns their hashes to request from `member`.
 
         The newest go first, so that the latest proposal does not wait for nonexistent attachments
-        that an earlier one named. Each is requested from enough peers in parallel that one is
-        honest.
+        that an earlier one named. A validator asks several peers for each attachment in parallel,
+        so that at least one of them is honest.
         """
         chosen: list[bytes] = []
         for digest in islice(reversed(self._urgent), EXAMINED_MAX):
@@ -196,10 +197,11 @@ class Wanted:
     def progressed(self, digest: bytes, now_s: float, unverified_s: float | None = None) -> None:
         """Records that part of an attachment has arrived, which postpones asking another peer.
 
-        The hash can be checked only after the last part, so a lying peer could drag a download out.
-        Pass the download's age as `unverified_s` if none of the peers sending it is known to be
-        honest. Nothing is then postponed if a client is waiting to read the attachment, or if no
-        vote needs it and the download is older than `UNVERIFIED_S_MAX`.
+        The hash can be checked only after the last part, so a faulty peer could cause a long delay
+        by slowly sending false data. If all peers that are sending the attachment could be faulty,
+        pass the download's age as `unverified_s`. The next request is then not postponed if a
+        client is waiting to read the attachment, or if the age exceeds `UNVERIFIED_S_MAX` and no
+        vote needs it.
         """
         want = self._wants.get(digest)
         is_read = want is not None and want.owner == READ

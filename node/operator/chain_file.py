@@ -88,9 +88,9 @@ class StatePage(Record, frozen=True):
 class VerifiedChain:
     """The result of verifying a chain export: its last block and its transaction counts.
 
-    `signers` are the validators that signed the last block. `replaced` is True if the checkpoint
-    used for verification shows that the validator set has changed since, and None if that is
-    unknown.
+    `signers` are the validators that signed the last block. `replaced` says whether the validator
+    set changed between that block and the checkpoint used for verification. It is None if there was
+    no checkpoint or the checkpoint is older than the block.
     """
 
     height: int
@@ -163,7 +163,7 @@ class ChainReader:
             raise VerificationFailed("the export and the genesis file belong to different networks")
 
     def blocks(self) -> Iterator[tuple[int, ChainEntry]]:
-        """Yields (expected height, block) for each block in the export."""
+        """Yields (height, block) pairs. The height is counted here, not read from the block."""
         for height in range(self._first, self.head.height + 1):
             self.place = f"block {height}"
             yield height, self._next(_ENTRY)
@@ -297,7 +297,7 @@ def _replay(
     if trusted is not None:
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
-            raise _invalid_block(trusted[0], "the block differs from the trusted one")
+            raise _invalid_block(trusted[0], "the block is missing or lacks the expected hash")
     exported = (each for page in reader.state() for each in page)
     for number, (theirs, ours) in enumerate(zip_longest(exported, store.state.scan(b"")), 1):
         if theirs != ours:

@@ -86,8 +86,8 @@ class ChainImport:
 
     def finish(self, progress: Callable[[int], None]) -> bool:
         """Returns whether the imported state matches the last block's state root. If it does, makes
-        the imported store the node's `data/` directory. The state is hashed in
-        `storage.unfinished.PARTS` parts, and `progress` is called with the number done."""
+        the imported store the node's `data/` directory. The state is hashed in 256 parts, and
+        `progress` is called with the number of parts done."""
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
@@ -144,8 +144,9 @@ class ChainImport:
         self.tip, self._validators = header, validators
 
     def _check_history(self) -> None:
-        """Checks all imported blocks against the trusted block and the checkpoint. This includes
-        those from an interrupted import, which may have run without a checkpoint."""
+        """Checks all imported blocks against any block hash and checkpoint that the operator
+        supplied. This includes blocks from an interrupted import, which may have run without
+        them."""
         if self._trusted is not None:
             height, block_hash = self._trusted
             if self._store.height_of(block_hash) != height:

@@ -1,6 +1,6 @@
 """Divides the process's file descriptors between the node and unauthenticated connections.
 
-The vote record and the store open files as they work, and the node crashes if none are free.
+Storing votes and blocks requires opening files, and the node crashes if no descriptor is free.
 Unauthenticated clients and peers therefore get only what the node itself does not need.
 """
 
@@ -48,8 +48,8 @@ def raise_limit() -> int:
 
 
 def mllp_connections(limit: int) -> int:
-    """Returns the HL7 v2 port's connection limit for a process with `limit` file descriptors. The
-    configured senders together get this many connections, and so do all other clients together."""
+    """Returns the HL7 v2 port's connection limit for a process with `limit` file descriptors. It
+    applies twice: to the configured senders as a group, and to all other clients as a group."""
     return min(64, limit // 128)
 
 

@@ -97,7 +97,7 @@ class Directory:
         return [each for each in self.path.iterdir() if each.name != "lost+found"]
 
     def has_node(self) -> bool:
-        """Returns whether the directory has node keys; a member without a node has none."""
+        """Returns whether the directory has node keys. Some members do not run a node."""
         return (self.keys_path / NODE_KEYS).exists()
 
     def is_member_without_node(self, org: str) -> bool:
@@ -217,7 +217,7 @@ def _holder(descriptor: int) -> Running | None:
 
 
 def read_genesis(path: Path) -> Genesis:
-    """Reads and validates a genesis file. Raises `InvalidGenesis`."""
+    """Reads a genesis file. Raises `InvalidGenesis` if it is unreadable or invalid."""
     try:
         genesis = load_genesis(path)
         _ = genesis.validators

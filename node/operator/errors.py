@@ -1,6 +1,6 @@
-"""Errors that stop a command, each with a code, an exit code, a cause, a reason and a fix.
+"""Errors that stop a command. Each says what went wrong, why, and how to fix it.
 
-Codes are stable because scripts and runbooks refer to them. `ERRORS` lists them all.
+Their codes and exit codes are stable, because scripts and runbooks use them. `ERRORS` lists all.
 """
 
 # ruff: noqa: N818 - named after the condition, like `Rejected` and `Busy`

@@ -31,9 +31,10 @@ def make_genesis(
     parameters: Mapping[str, int],
     time_ms: int,
 ) -> Genesis:
-    """Returns a validated genesis for the members in `cards`. Raises `InvalidMemberCard`.
+    """Returns a genesis for the members in `cards`. Raises `InvalidMemberCard` if it is invalid.
 
-    `parameters` overrides the defaults. `first_proposer` defaults to the first validator.
+    `parameters` overrides the defaults. `first_proposer`, the first primary, defaults to the
+    validator with the lowest member ID.
     """
     members = tuple(sorted((card.member for card in cards), key=lambda member: member.id))
     for one, next_one in pairwise(members):

@@ -34,7 +34,7 @@ class Sender:
     application: str | None = None
     """The sender's application name (field MSH-3.1), which identifies it if TLS is off."""
     master: bool = False
-    """Whether the sender may change and merge patients."""
+    """Whether the sender may update existing patients' details and merge patients."""
     numbers: Mapping[str, str] = field(default_factory=dict)
     """Maps each issuer of patient numbers, as named in field PID-3.4, to its FHIR system URI."""
     code_systems: Mapping[str, str] = field(default_factory=dict)
@@ -88,7 +88,7 @@ def check_senders(senders: Mapping[str, Sender], systems: tuple[str, ...], *, tl
         if not (sender.certificate if tls else sender.application):
             raise InvalidSetting(
                 f"{where} has no {'certificate' if tls else 'application'}",
-                fix="give every sender a certificate or, on loopback, its MSH-3 as its application",
+                fix="set each sender's certificate or, without TLS, set application to its MSH-3",
             )
         if not sender.numbers or not set(sender.numbers.values()) <= set(systems):
             raise InvalidSetting(

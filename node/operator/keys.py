@@ -1,9 +1,9 @@
 """An organization's key files, which `medlock init` creates and `medlock run` unlocks.
 
-`keys/node.keys` has the node's consensus and transport keys. The two wallets belong to the
-organization's administrator and to its service (the gateway). One passphrase encrypts all three:
-either the operator's own, or a random one stored next to the keys, in which case file permissions
-are the only protection.
+There are three: `keys/node.keys` with the node's consensus and transport keys, the administrator's
+wallet and the gateway's service wallet. One passphrase encrypts them all: either the operator's
+own, or a random one stored next to the keys, in which case file permissions are the only
+protection.
 """
 
 import base64
@@ -125,11 +125,11 @@ def new_organization(
 def for_restore(
     organization: Organization, genesis_hash: bytes, previous: Wallet | None, random: Random
 ) -> Organization:
-    """Returns `organization`, whose wallets are newly generated, adapted for the vote that restores
-    a suspended member. Each wallet's principal ID is derived from its signing key.
+    """Prepares the newly generated wallets of `organization` for the vote that restores a suspended
+    member. Returns a copy in which each wallet's principal ID is derived from its signing key.
 
-    The new service wallet gets a new organization key, plus those in the `previous` service wallet,
-    which decrypt earlier records. Raises `WalletError` if that is too many keys.
+    If the member's `previous` service wallet is given, the new one gets its organization keys, to
+    decrypt earlier records, plus a new key. Raises `WalletError` if that is too many keys.
     """
     service, administrator = (
         structs.replace(it, principal=restored_principal(genesis_hash, it.signing_key.public))
@@ -203,7 +203,7 @@ def new_passphrase(random: Random) -> bytes:
 
 
 def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
-    """Reads the passphrase from the `configured` file, or else from the one in `keys_path`."""
+    """Reads the keys' passphrase from the `configured` file, by default `keys_path`/passphrase."""
     path = configured or keys_path / PASSPHRASE
     if not path.exists():
         raise KeysUnavailable(f"the passphrase file for {keys_path} does not exist: {path}")

@@ -90,7 +90,7 @@ class TextLines(logging.Formatter):
 
 
 def configure(config: NodeConfig, log_path: Path) -> None:
-    """Routes all log records to the configured destination only."""
+    """Sends all logging to stderr or to a file in the directory `log_path`, as `config` says."""
     install(open_sink(config, log_path), config.log_level)
 
 

@@ -38,8 +38,8 @@ def ignore_reload() -> None:
 
 
 def handle(stop: Callable[[], object], reload: Callable[[], object]) -> None:
-    """Makes the running event loop call `stop` or `reload` on the corresponding signals. Call it
-    before any thread is started, because threads inherit the signal mask."""
+    """Makes the running event loop call `stop` on signals such as SIGTERM, and `reload` on those
+    such as SIGHUP. Call this before starting any thread, since threads inherit the signal mask."""
     loop = asyncio.get_running_loop()
     for number in RELOAD:
         loop.add_signal_handler(number, reload)

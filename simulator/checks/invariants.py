@@ -119,8 +119,9 @@ class PrefixChains(Invariant):
     def _latest_ms(self, height: int) -> int:
         """Returns the latest timestamp that a block at `height` can have.
 
-        The quorum that accepted the block includes f+1 honest validators, so the timestamp is
-        within the drift limit of the (f+1)th fastest honest clock.
+        An honest validator accepts a timestamp only up to a set limit ahead of its own clock. At
+        least f+1 honest validators accepted the block, so the result is that limit plus the time on
+        the (f+1)th fastest honest clock.
         """
         simulation = self.simulation
         honest = [each.clock.latest_ms() for each in simulation.machines.values() if each.honest]

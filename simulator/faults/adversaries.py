@@ -326,7 +326,7 @@ class FormerValidator(Adversary):
         self.simulation.observers.append(_MessageListener(self))
 
     def on_message(self, message: Message) -> None:
-        """Schedules a copy of another node's vote, to be sent after that node finishes sending."""
+        """Schedules this adversary to sign and send a copy of `message`, if it is a vote."""
         if isinstance(message, ViewChange):
             message = replace(message, prepared=None)
         if isinstance(message, Prepare | Commit | ViewChange) and message not in self._repeated:

@@ -17,12 +17,13 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""The total number of mempool admissions that a burst of transactions causes. It is divided by the
-number of validators to get the number of transactions."""
+"""The size of a burst of transactions, multiplied by the number of validators. Every validator
+checks every transaction, so a burst causes the same total work in a network of any size."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
-"""The outage lengths to try: shorter and longer than the expiry of transactions and uploads."""
+"""The possible durations of a loss of quorum. Some outlast the expiry of pending transactions."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
-"""The possible sizes of the attachment submitted before an outage. The largest cannot be inline."""
+"""A simulated loss of quorum begins while the nodes vote on a block with an attachment. These are
+that attachment's possible sizes. The largest is too big to be sent with its transaction."""
 PERIODIC_TASKS_S: Final = 1.5
 """How long to run after skipping time, so that each node's periodic tasks see the new time."""
 FILTERED: Final = (

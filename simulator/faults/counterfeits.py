@@ -66,8 +66,8 @@ class Counterfeiter(Adversary):
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Returns the certified block `each` or, at random, an altered block with the original's
-        signatures, to serve to a peer."""
+        """Returns the block to serve to a peer in place of the certified block `each`. At random,
+        this is either the original or an altered copy that has the original's signatures."""
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)

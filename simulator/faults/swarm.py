@@ -29,7 +29,7 @@ ADDED_ADVERSARY_SHARE: Final = 0.4
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
-"""The fraction of runs with ten or more validators that simulate heavy load."""
+"""The probability that a run simulates heavy load if it has ten or more validators."""
 
 
 @dataclass(slots=True)
@@ -68,7 +68,7 @@ class FaultProfile:
     bursts: float = 0.0
     """Bursts of transactions per minute, each sent to a single node."""
     outages: float = 0.0
-    """Outages per minute. Each interrupts a block's voting, and can leave no quorum for days."""
+    """Losses of quorum per minute. Each begins during the vote on a block and can last days."""
 
 
 def draw(seed: int) -> FaultProfile:
@@ -168,10 +168,10 @@ def _draw_load(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_membership(profile: FaultProfile, rng: Random) -> None:
-    """For some seeds, enables validator changes in `profile` and reduces its length and load.
+    """For some seeds, enables validator changes in `profile`, with a shorter run and less load.
 
-    Governance votes need at least three members. A faulty standby member is admitted only if at
-    most f validators end up faulty.
+    Adds standbys so that there are at least the three members that a governance vote needs. One
+    standby may be faulty; it is admitted only if at most f validators would then be faulty.
     """
     if rng.random() >= MEMBERSHIP_SHARE:
         return

@@ -1,10 +1,10 @@
 """Enumerates schedules of leaders (primaries) and partitions, with two machines sharing one key.
 
-Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). Four members run five processes. Each
-of seven rounds picks a leader and splits the processes into one or two groups. A primary changes
-only with the view, so a round enforces its leader by dropping all other nodes' proposals until view
-changes make the leader the primary. A node has one connection per member; if both twins are in a
-group, its nodes alternate between them. To run the first 1,000 schedules:
+Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). There are four members, one of which
+runs two machines, the twins. Each of seven rounds picks a leader and splits the five machines into
+one or two groups. A primary changes only with the view, so a round drops all other nodes' proposals
+until view changes make its leader the primary. A node has only one connection per member, so nodes
+that can reach both twins alternate between them. To run the first 1,000 schedules:
 
     python -m simulator.faults.twins 1..1000
 """
@@ -32,15 +32,15 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Every way to split the machines in two. Each item lists those cut off from the first machine."""
+"""Every partition of the machines, each given as the names of those cut off from machine `a`."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
 """The multiplier that spreads consecutive scenario numbers over all possible sequences of primaries
 and partitions. It is coprime to the number of sequences, so none is repeated."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
-"""How long each partition of a twins scenario lasts, from less than one voting phase to a full
-rotation of primaries."""
+"""The possible durations of each partition in a twins scenario. The shortest is less than one round
+of votes, and the longest lets every validator take a turn as primary."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
