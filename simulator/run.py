@@ -109,10 +109,10 @@ def run_seed(
     finished: Callable[[Simulation], None] = lambda _: None,
     procedure: Callable[[Simulation, FaultProfile, DecisionViews], None] | None = None,
 ) -> Outcome:
-    """Runs `seed` with `profile`, by default the one drawn from the seed.
+    """Simulates one run with the fault `profile`, by default a random one drawn from `seed`.
 
     `procedure` replaces the default sequence of faults, healing and checks. `finished` is called
-    with the simulation before it is closed.
+    with the simulation before it is closed. `keep_trace` keeps all events, not only the latest.
     """
     profile = profile or draw(seed)
     goals, views = CoverageTracker(), DecisionViews()
@@ -164,7 +164,7 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
 def heal_core(
     simulation: Simulation, prepare: Callable[[list[str]], None] = lambda _: None
 ) -> list[str]:
-    """Picks a quorum of honest validators (the core), ends their faults and returns their names.
+    """Picks a quorum of honest validators, ends their faults and returns their names.
 
     `prepare` is called with the names first. All other machines are stopped, except adversaries
     that are set to keep attacking after the faults end.
@@ -206,8 +206,8 @@ def _core(simulation: Simulation) -> list[str]:
     """Picks the machines to heal first: a random quorum of honest validators that still have their
     vote records.
 
-    The validator set can change while they catch up, or through a pending change. More machines are
-    therefore added until they form a quorum of every set that may apply.
+    The validator set can change while these machines catch up, or when a pending change applies.
+    More machines are therefore added until they form a quorum of every set that may apply.
     """
     rng, machines, history = (
         simulation.streams["healing"],
@@ -307,7 +307,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
-    It can expire if a block that was proposed during an injected clock jump commits first.
+    It can expire if a block from a primary whose clock was set ahead moves the block time forward.
     """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS
@@ -468,7 +468,8 @@ def require_clean_shutdown(simulation: Simulation) -> None:
 def require(
     simulation: Simulation, condition: Callable[[], bool], node: str, description: str
 ) -> None:
-    """Waits for `condition`, and raises a liveness violation with `description` on a timeout."""
+    """Waits for `condition`. On a timeout, raises a liveness `Violation` that blames `node`, with
+    `description` as its message."""
     try:
         simulation.until(condition, RECOVERY_S)
     except NotReached as late:

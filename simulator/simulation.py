@@ -76,7 +76,9 @@ class Simulation(Cluster):
         standbys: int = 0,
     ) -> None:
         """Creates `n` validators with `first` as the first primary, and `standbys` members that can
-        become validators later. `byzantine` maps members to their adversaries."""
+        become validators later. `byzantine` maps members to their adversaries. `observers` are told
+        about events such as commits, and `invariants` are factories of more observers. `keep_trace`
+        keeps all events, not only the latest."""
         # Validate first, while there is nothing to clean up.
         names = member_names(n, standbys)
         unknown = {first}.difference(names[:n]) | {*(byzantine or ())}.difference(names)
@@ -313,7 +315,7 @@ class Simulation(Cluster):
     # Disks and clocks
 
     def wipe(self, name: str, what: Literal["data", "votes", "all"] = "all") -> None:
-        """Deletes the chain data, the vote record or both from a stopped machine."""
+        """Deletes a stopped machine's chain ("data"), vote record ("votes") or both ("all")."""
         machine = self._stopped_machine(name)
         if what in {"data", "all"}:
             machine.wipe_data()

@@ -163,7 +163,8 @@ class _Pool(Generic[Task, Result]):
 def _serve(
     connection: Connection, work: Callable[[Any], object], prepare: Callable[[], None]
 ) -> None:
-    """Runs a worker's main loop. SIGINT is ignored, because the parent kills its workers."""
+    """Calls `prepare` once, and then `work` for each task that arrives on `connection`. SIGINT is
+    ignored, because the parent process kills its workers."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     prepare()
     # A broken pipe means that the parent is gone, so exit quietly.

@@ -39,7 +39,8 @@ from storage.pending import NOBODY, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues, Position
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
-"""The default quota for uncommitted attachments. A member's share fits any single attachment."""
+"""The default quota for uncommitted attachments. It is large enough that an attachment of the
+maximum size fits in one member's share."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
 """The attachment store syncs by itself once this many bytes are unsynced."""
 INDEX_CACHE_BYTES: Final = 8 << 20
@@ -73,7 +74,7 @@ class AttachmentStore:
         clock_ms: Callable[[], int],
         pending_bytes_max: int,
     ) -> None:
-        """Use `create` or `open` instead. `files` has the content, and `pairs` is its index."""
+        """Use `create` or `open` instead. `pairs` maps hashes to their locations in `files`."""
         self._index = pairs
         self._files = files
         self._disk = disk
@@ -216,7 +217,7 @@ class AttachmentStore:
         return raw
 
     def read_range(self, digest: bytes, start: int, size: int) -> bytes:
-        """Returns part of an attachment, unverified. The receiving peer verifies the whole."""
+        """Returns part of an attachment, unverified, for a peer that will verify the whole."""
         location = self._location(digest)
         if location.pack == OWN_OBJECT and start == 0 and size >= location.size:
             return self.read(digest)  # Verify it, or a peer would blame this node for damage.
@@ -407,8 +408,8 @@ class AttachmentStore:
 
     def drop(self, hashes: Iterable[bytes]) -> None:
         """Deletes the given attachments if they are uncommitted. They can be stored again later.
-        Their content is overwritten on disk, for large ones only by a later `finish_erasures` call,
-        because that takes seconds."""
+        Small ones are overwritten on disk at once. Overwriting a large one takes seconds, so that
+        is left to `finish_erasures`."""
         with self.lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
             self._overwrite(self._unlist(pending, marker=None), defers_files=True)
@@ -427,7 +428,7 @@ class AttachmentStore:
             self._unlist(fresh, marker=_ERASED)
 
     def finish_erasures(self) -> None:
-        """Overwrites all erased or deleted content that is still on disk, then returns."""
+        """Overwrites all erased or deleted content that is still on disk. Blocking."""
         with self._erasing:
             with self.lock:
                 begun = [
@@ -468,7 +469,7 @@ class AttachmentStore:
 
     def mark_moved(self, digest: bytes, size: int) -> None:
         """Durably records that the object store has an intact copy of a committed attachment, and
-        overwrites the local copy. Does nothing if the attachment was erased meanwhile."""
+        zeroes the local copy. Does nothing if the attachment was erased meanwhile."""
         with self.lock:
             self.sync()
             changes: Changes = [
@@ -610,8 +611,8 @@ class AttachmentStore:
         sizes: Mapping[bytes, int],
         owners: Mapping[bytes, bytes],
     ) -> None:
-        """Records that attachments were written to file number `pack` but are not yet synced. The
-        mappings are by hash, and `owners` has the uploaders whose quota is used."""
+        """Records that attachments were written to file number `pack` but are not yet synced.
+        `locations`, `sizes` and `owners` (the uploaders whose quota is used) are keyed by hash."""
         now_ms, committed = self._clock_ms(), set(self.absent_among(locations))
         self._unsynced.update(locations)
         self._unsynced_files.add(pack)
@@ -648,11 +649,11 @@ class AttachmentStore:
         self, hashes: Sequence[bytes], marker: bytes | None, *, is_lost: bool = False
     ) -> list[Location]:
         """Removes attachments from the store's index, and returns the locations of their content,
-        which the caller must pass to `_overwrite`. Unless it is None, `marker` is stored in place
-        of each location.
+        which the caller must pass to `_overwrite`. To mark them as erased, pass `_ERASED` as
+        `marker`, which replaces each location in the index.
 
         The locations are durably recorded, so that the content is overwritten even after a crash.
-        With `is_lost`, the attachments become awaited in the same write.
+        With `is_lost`, the attachments also become awaited, so that they are fetched again.
         """
         if not hashes:
             return []

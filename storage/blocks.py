@@ -150,7 +150,7 @@ class BlockReader:
         return [raw for _, raw in self._pairs.scan(keyspace.EVIDENCE, stop)]
 
     def lineage(self, below: int) -> list[int]:
-        """Returns the heights under `below` at which the validator set changed, ascending."""
+        """Returns the ascending heights of the validator set changes before height `below`."""
         stop = at_height(keyspace.VALIDATORS, below)
         pairs = self._pairs.scan(keyspace.VALIDATORS, stop)
         return [keyspace.height_in(key) for key, _ in pairs]

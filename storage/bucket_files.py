@@ -70,7 +70,7 @@ class BucketFile:
         return bucket
 
     def read_run(self, first: int, stop: int) -> list[bytes]:
-        """Returns and verifies the buckets from `first` up to `stop`, using a single read."""
+        """Returns the verified buckets with indexes in `range(first, stop)`, in a single read."""
         ends = self._ends[first : stop + 1]
         before = ends[0]
         raw = self._file.read_at(before, ends[-1] - before)
@@ -179,7 +179,7 @@ class BucketFolder:
         return found
 
     def save_digests(self, raw: bytes) -> None:
-        """Replaces the saved bucket hashes, without a sync because they are verified at startup."""
+        """Saves `raw`, the hashes of all buckets. No sync is needed, as startup verifies them."""
         self._disk.remove(self._directory / _DIGESTS)
         with closing(self._disk.open(self._directory / _DIGESTS, create=True)) as file:
             file.write_at(0, raw)
@@ -197,7 +197,7 @@ class BucketFolder:
 
 
 def _big_endian(rows: "array[int]") -> "array[int]":
-    """Converts between native and big-endian byte order, in place."""
+    """Converts an array of integers between native and big-endian byte order, in place."""
     if sys.byteorder == "little":
         rows.byteswap()
     return rows

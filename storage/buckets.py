@@ -1,24 +1,25 @@
 """Stores the buckets of the state tree (ADR 0032).
 
-Every write changes a bucket, and buckets grow with the state. Rewriting them with each block would
-make transactions more expensive as the chain grows, and LevelDB would rewrite them again at every
-compaction. So a bucket's content is spread over three places, which `after` combines:
+Every state write changes a bucket, and buckets grow with the state. Rewriting them with each block
+would make transactions more expensive as the chain grows, and LevelDB would rewrite them again at
+every compaction. So a bucket's content is spread over three places, which `Buckets.after` combines:
 
     the current file    all buckets as of some past height (`storage.bucket_files`); immutable
     the journal         each block's state changes, written in the block's own batch
-    the next file       written a little with each block; it covers the journal up to the height
-                        at which it was started (`_covered`)
+    the next file       written a little with each block; once complete, it *covers* (has all
+                        changes of) the journal up to the height at which it was started
 
-`_pending` caches the journal entries that are not yet in the file a bucket is read from.
+The journal's changes are also kept in memory until they are in a file, so reads need no replay.
 
 Invariant: replaying the journal over the current file gives the state at the tip. Replay is
-idempotent, so a file may contain more than it covers, but never less.
+idempotent, so a file may also contain changes from later blocks than those it covers.
 
-For each block, `step` appends buckets to the next file and syncs it if it is complete. The store
-then writes one batch with the block's changes and, if the file is complete, its number and the
-deletion of the journal that it covers. Finally, `apply` updates memory. A crash before the batch
-leaves the previous block and possibly an unreferenced file, which is deleted later. A crash after
-it leaves the new block and the file that the batch refers to.
+For each block, `Buckets.step` appends buckets to the next file, and syncs the file if it is
+complete. The store then writes the block's changes in one batch. If the file is complete, that
+batch also makes it the current file and deletes the journal entries that it covers. Finally,
+`Buckets.apply` updates memory. A crash before the batch leaves the previous block and possibly an
+unreferenced file, which is deleted later. A crash after it leaves the new block and the file that
+the batch refers to.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -38,11 +39,12 @@ from storage.protocols import KeyValueReader
 RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
 ENTRIES_PER_CHANGE: Final = 32
-"""The most state entries that are copied to the next bucket file for each state change. This limit
-bounds the cost of a change; a larger state just takes longer to rewrite."""
+"""Each block writes part of the next bucket file: at most this many state entries for each of its
+state changes. This bounds the cost of a block, and a larger state takes more blocks to rewrite."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
-"""Once a bucket's unwritten changes exceed this size, only the latest for each key is kept."""
+"""Once a bucket's changes in memory exceed this size, those that a later change to the same state
+key has replaced are dropped."""
 _DELETED: Final = bytes(DIGEST_BYTES)
 """The placeholder hash that marks a state key as deleted. No known value hashes to it."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
@@ -113,8 +115,8 @@ class Buckets:
         return _FINGERPRINT.pack(height, 0 if self._file is None else self._file.number, checks)
 
     def changed_since(self, fingerprint: bytes) -> Iterator[tuple[int, bytes]] | None:
-        """Returns (index, bucket) for the buckets that have changed since the `fingerprint` method
-        returned this value, or None if the journal no longer shows which ones those are."""
+        """Returns (index, bucket) for the buckets that have changed since `fingerprint` was taken
+        with the method of that name. Returns None if the journal can no longer tell."""
         height = int.from_bytes(fingerprint[:8], "big")
         if fingerprint != self.fingerprint(height):
             return None
@@ -126,7 +128,7 @@ class Buckets:
         return self.after(index, b"")
 
     def after(self, index: int, changes: Pairs) -> bytes:
-        """Returns one bucket of the state tree as of the tip, with `changes` applied."""
+        """Returns bucket `index` as it would be after further state `changes` on top of the tip."""
         # Read `_pending` first: the writer clears it only after the file has the changes.
         changes = self._pending.get(index, b"") + changes
         file = self._next
@@ -160,8 +162,8 @@ class Buckets:
     def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
         """Writes part of the next bucket file and returns the database writes for block `height`.
 
-        `changes` has the block's state changes, by bucket. They are not made visible to readers, so
-        the call can be retried after an `OSError`.
+        `changes` has the block's state changes, by bucket. Readers do not see the changes until
+        `apply`, so this call can be retried after an `OSError`.
         """
         journal = b"".join(changes.values())
         # `height - 1`: the file will not contain this block's changes, so its journal must stay.
@@ -182,7 +184,8 @@ class Buckets:
         return Step(batch, height, file)
 
     def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
-        """Makes a block's `changes` visible to readers, once the writes in `step` are stored."""
+        """Makes a block's state `changes` visible to readers. `step` is what the method of that
+        name returned for the block, and its database writes must already be stored."""
         if step.file is not None:
             self._switch_to(step.file)
         self._add_pending(changes)

@@ -1,7 +1,7 @@
 """Store format versions and the in-place conversions between them.
 
-Each conversion waits for a rules version. Until the members activate it, the previous software
-version can still read the store, so an operator can roll back (docs/adr/0048).
+Each conversion runs only once the members have activated a given rules version. Until then, the
+previous software version can still read the store, so an operator can roll back (docs/adr/0048).
 """
 
 from collections.abc import Callable, Iterable, Sequence

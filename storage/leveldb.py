@@ -127,8 +127,9 @@ class LevelKeyValues:
 
     def _sync_full_log(self) -> None:
         """Syncs LevelDB's log file if it is full. LevelDB starts the next file without syncing the
-        old one, so a power loss could keep later batches and lose earlier ones. This method writes
-        an empty batch to trigger the switch; if the old file does not grow, it was full."""
+        old one, so a power loss could keep later batches and lose earlier ones. To detect a full
+        file, this method writes an empty batch. If the file does not grow, LevelDB has moved on to
+        the next one."""
         size = os.fstat(self._log.fileno()).st_size
         self._database.write_batch().write()
         if os.fstat(self._log.fileno()).st_size == size:

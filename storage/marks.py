@@ -34,7 +34,7 @@ class HighWaterMark:
     """A file that durably stores a number that only increases. Only one thread may write it."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
-        """Opens the file. Raises `StoreMissing`, or `StoreDamaged` if it has no intact mark."""
+        """Opens the file. Raises `StoreMissing` if it is absent, or `StoreDamaged` if corrupt."""
         self.path = path
         try:
             self._file: DiskFile = disk.open(path)
@@ -65,7 +65,7 @@ class HighWaterMark:
 
     @property
     def mark(self) -> Mark:
-        """The highest number, with its block hash, that this file has durably recorded."""
+        """The highest block or vote record that this file has durably recorded."""
         return self._mark
 
     def advance(self, mark: Mark, *, sync: bool = True) -> None:

@@ -69,6 +69,7 @@ class MemoryKeyValues:
 
 
 def memory_store(buckets: int = 256, pairs: MemoryKeyValues | None = None) -> LedgerStore:
-    """Returns an in-memory store: a new one, or the one that `pairs` already contains."""
+    """Opens the store in the in-memory database `pairs`. If there is none, creates one with
+    `buckets` state tree buckets."""
     pairs = MemoryKeyValues() if pairs is None else pairs
     return LedgerStore.open(pairs) if pairs.get(b"m/format") else LedgerStore.create(pairs, buckets)

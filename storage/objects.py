@@ -79,8 +79,8 @@ class ObjectStore:
 
     def read(self, digest: bytes, start: int, size: int) -> bytes:
         """Returns up to `size` unverified bytes of an attachment from offset `start`, or empty
-        bytes if it has no object. After a failure, reads fail at once until `check` passes, so that
-        threads do not pile up."""
+        bytes if the object store lacks it. After a failure, reads fail at once until `check`
+        passes, so that threads do not all wait for timeouts."""
         if not self.is_usable:
             raise ObjectStoreProblem("objects.failing", "the object store is unavailable")
         try:
@@ -92,8 +92,9 @@ class ObjectStore:
     def write(self, digest: bytes, size: int, chunks: Iterable[bytes]) -> None:
         """Uploads an attachment of `size` bytes as one object.
 
-        A placeholder object is written first, and the upload succeeds only if that still exists. An
-        upload that timed out therefore cannot bring the content back after `delete`.
+        An upload that timed out can still complete later, and bring back content that was deleted
+        meanwhile. To prevent this, a placeholder object is written first, and the upload is
+        conditional on that placeholder still existing.
         """
         if not self._is_conditional:
             # No object has this name, so the condition must fail.
@@ -133,7 +134,7 @@ class ObjectStore:
         self, name: str, size: int, chunks: Iterable[bytes], headers: dict[str, str], *expected: int
     ) -> int:
         """Uploads the object `name` and returns the HTTP status. Raises `ObjectStoreProblem` unless
-        the status is one of `expected`."""
+        the status is among the trailing `*expected` arguments."""
         # The client would use a multipart upload, whose parts survive a crash and an erasure.
         with _translated():
             response = self._http.request(

@@ -163,8 +163,8 @@ class PackFiles:
             self._disk.sync_directory(self.large)
 
     def set_aside(self, location: Location, path: Path) -> Path:
-        """Durably moves the file of the large attachment at `location` to `path`, in the directory
-        for temporary files, so that it can be overwritten later. Returns `path`."""
+        """Durably renames the file of the large attachment at `location` to the temporary `path`,
+        so that it can be zeroed later. Returns `path`."""
         with suppress(FileNotFoundError):
             self._disk.replace(self.path(location), path)
         self._disk.sync_directory(self.incoming)

@@ -126,8 +126,8 @@ class PendingAttachments:
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
         """Returns the database writes that record these attachments as uncommitted.
 
-        The writes may compact the log and so list every uncommitted attachment again. Sync the
-        content of all uncommitted attachments before applying the writes.
+        Before applying the writes, sync the content of all uncommitted attachments, not only these.
+        If the log on disk is due for compaction, the writes list them all.
         """
         changes: Changes = []
         if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):

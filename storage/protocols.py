@@ -77,7 +77,7 @@ class Store(Protocol):
         """Returns the encoded genesis file with which the store was initialized."""
 
     def begin(self, header: Header, genesis: bytes, writes: Mapping[bytes, bytes]) -> None:
-        """Writes block 0 to an empty store."""
+        """Writes block 0, the `genesis` file and the first state (`writes`) to an empty store."""
 
     def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedState:
         """Computes the state root after `writes` (None deletes) without changing the store."""
@@ -101,7 +101,7 @@ class Store(Protocol):
         """
 
     def advance_mark(self) -> None:
-        """Syncs the high-water mark at the tip. `commit` writes the mark without a sync."""
+        """Durably sets the high-water mark to the tip. `commit` sets it too, but does not sync."""
 
     def snapshot(self) -> AbstractContextManager[StateSnapshot]:
         """Returns a snapshot of the state at the tip, for consistent reads."""
@@ -126,7 +126,7 @@ class Store(Protocol):
     def height_of(self, block_hash: bytes) -> int | None: ...
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
-        """Returns the height of a committed transaction and its index in the block."""
+        """Returns a transaction's height and index in its block, or None if it is not committed."""
 
     def convert(self, rules_version: int) -> None:
         """Converts the store in place to the newest format allowed under `rules_version`. Nothing
@@ -156,7 +156,7 @@ class Store(Protocol):
         """Durably stores `raw`, encoded evidence of equivocation, under the unique `key`."""
 
     def lineage(self, below: int) -> list[int]:
-        """Returns the heights under `below` at which the validator set changed, ascending."""
+        """Returns the ascending heights of the validator set changes before height `below`."""
 
     def lineage_steps(self, below: int) -> tuple[LineageStep, ...]:
         """Returns the validator set changes that a receipt for height `below` must include."""

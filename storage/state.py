@@ -145,9 +145,9 @@ class StateTree:
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
     def _propagate(self, digests: Digests, levels: list[Nodes]) -> tuple[list[Nodes], bytes]:
-        """Recomputes `levels`, the state tree's inner nodes from the bottom up. `digests` has the
-        (index, hash) of each changed child of the lowest level. Returns the changed nodes of each
-        level, and the new root."""
+        """Carries changed hashes up the state tree. `levels` has the inner nodes, lowest level
+        first, and `digests` has the (index, new hash) of each changed node just below them. Returns
+        the changed nodes of each level, and the new root."""
         changed = []
         for level in levels:
             nodes = _parents(level, digests)

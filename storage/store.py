@@ -41,9 +41,9 @@ Pages = dict[int, bytearray]
 class RecentIds:
     """A filter of recently committed transaction IDs, with no false negatives within `window_ms`.
 
-    It has a current and a previous bitmap, and rotates them after each window of block time. Pages
-    are allocated on first use, so a short chain needs little memory. IDs are hashes, so they index
-    the bitmap directly. One thread writes; any number read.
+    It has a current and a previous bitmap, and rotates them after each window of block time. A
+    bitmap is allocated piece by piece as needed, so a short chain needs little memory. IDs are
+    hashes, so they index the bitmap directly. One thread writes; any number read.
     """
 
     def __init__(self, window_ms: int, bits: int = BITS_DEFAULT) -> None:
@@ -90,15 +90,16 @@ _BITS_PER_BUCKET: Final = 9
 """The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
 that a small state gets a small bitmap."""
 _PREFIX: Final = Struct(">I")
-"""Extracts the first four bytes of a state key's hash, which select the key's bit in the bitmap
-that tracks which keys exist."""
+"""Reads the first four bytes of a state key's hash as a number. That number gives the key's
+position in `KnownKeys`, the bitmap that tracks which keys exist."""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
 """Reads a (key hash, value hash) pair, and extracts the first four bytes of the key hash. Those
 bytes select the key's bit in the bitmap that tracks which state keys exist."""
 
 
 class KnownKeys:
-    """A bitmap filter that rules out absent state keys without a database read. One writer only."""
+    """A bitmap of the state keys that may exist, which saves database reads for most absent keys.
+    Only one thread may add keys."""
 
     def __init__(self, bits: int = BITS_MAX) -> None:
         self._shift = 8 * _PREFIX.size - bits
@@ -106,7 +107,7 @@ class KnownKeys:
 
     @staticmethod
     def for_tree(buckets: int) -> "KnownKeys":
-        """Returns an empty key filter, sized for the given number of buckets (a power of 2)."""
+        """Returns an empty bitmap, sized for a state tree of `buckets` buckets (a power of 2)."""
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def assume_all(self) -> None:
@@ -183,9 +184,9 @@ class LedgerStore(BlockReader):
         mark: HighWaterMark | None = None,
         folder: BucketFolder | None = None,
     ) -> "LedgerStore":
-        """Creates a store without blocks in the database `pairs`. `buckets`, a genesis parameter,
-        is the number of state tree buckets. `mark` is the high-water mark. `folder` holds the
-        bucket files, and may be None only for an in-memory store."""
+        """Creates a store without blocks in the key-value database `pairs`. `buckets`, a genesis
+        parameter, is the number of state tree buckets. `mark` is the high-water mark. `folder`
+        holds the bucket files, and may be None only for an in-memory store."""
         tree = StateTree(buckets)
         if pairs.get(keyspace.FORMAT) is not None:
             raise StoreExists("store.exists", "the store already exists")
@@ -207,8 +208,8 @@ class LedgerStore(BlockReader):
         digests: bytes = b"",
     ) -> "LedgerStore":
         """Opens the store in the database `pairs`, with its high-water `mark` and its `folder` of
-        bucket files. Rebuilds the state tree, reusing the saved bucket hashes in `digests` if they
-        are usable. `storage.integrity` checks the result."""
+        bucket files. Rebuilds the state tree, reusing the saved bucket hashes in `digests` unless
+        they are stale or damaged. Checking the opened store is left to `storage.integrity`."""
         version = pairs.get(keyspace.FORMAT)
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
@@ -391,8 +392,8 @@ def _saved_tree(
     stored: Buckets, count: int, digests: bytes, tip: StoredTip | None
 ) -> StateTree | None:
     """Rebuilds a state tree of `count` buckets from their saved hashes (`digests`), hashing only
-    the buckets in `stored` that have changed since. Returns None if the saved hashes are missing,
-    stale or damaged."""
+    the buckets in `stored` that have changed since. Returns None if the saved hashes are missing or
+    stale, or do not lead to the state root of `tip`."""
     changed = stored.changed_since(digests[:FINGERPRINT_BYTES])
     if changed is None or tip is None:
         return None

@@ -1,8 +1,9 @@
 """Builds a store from a copy of the blocks and the state, without executing any block.
 
 The store is built next to its final directory, and is renamed once its state matches the last
-block. Each block is one batch, so an interrupted build continues after its last block. The state is
-written from scratch each time, because the node that supplies it has committed more blocks since.
+block. Each block is one batch, so an interrupted build continues after its last block. The state,
+however, is copied from scratch, because the source node may have committed more blocks, and so
+changed its state, since the interruption.
 """
 
 import shutil
@@ -90,9 +91,9 @@ class UnfinishedStore(BlockReader):
         return ((key.removeprefix(keyspace.STATE), value) for key, value in pairs)
 
     def finish(self, progress: Callable[[int], None]) -> bool:
-        """Checks the copied state against the last block's state root. If they match, durably moves
-        the store to its final directory and returns True. The state is hashed in `PARTS` steps, and
-        `progress` is called with the number completed."""
+        """Returns whether the copied state matches the last block's state root, and if so, durably
+        moves the store to its final directory. The state is hashed in `PARTS` steps, and `progress`
+        is called with the number completed."""
         sizes, tip, disk = [each.tell() for each in self._parts], self.tip(), RealDisk()
         if max(sizes) > 2 * sum(sizes) // len(sizes) + SKEW_BYTES_MAX:
             return False

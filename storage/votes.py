@@ -1,10 +1,10 @@
 """The vote store, which makes votes durable before they are sent (rules 16 to 18 of
 docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its directory contains:
 
-    slot-0, slot-1     alternating snapshots, each with a sequence number, the record and all blocks
+    slot-0, slot-1     alternating snapshots: a sequence number, the vote record and its blocks
     log                the entries since the newer snapshot, stored twice: once in each half
     mark               the highest sequence number ever saved
-    override-NNNNNN    an operator's acceptance of a loss, kept permanently
+    override-NNNNNN    an operator's decision to vote despite a lost vote record, kept permanently
     contradicted       exists if the record lacks a vote signed with this node's key
     forgotten          exists if an operator has said that the directory is an old copy
 
@@ -13,8 +13,8 @@ If the entry does not fit, `save` writes a snapshot instead, syncs the mark and 
 An entry's checksum covers the checksum before it, so entries from before a snapshot are ignored.
 
 An entry counts if either copy is intact. If neither is, a crash interrupted its `save`, and nothing
-that depends on it was sent. The mark follows each entry, but is synced only by `flush`. It is never
-ahead of the synced log, so a mark above the last readable entry proves a loss.
+that depends on it was sent. The mark is written after each entry, but is synced only by `flush`. It
+is never ahead of the synced log, so a mark above the last readable entry proves a loss.
 
 Lost, damaged or outdated files are reported as "missing", "corrupt" or "behind". An old copy of the
 whole directory is detected only when a peer shows a vote that it lacks (`distrust`), unless the
@@ -166,8 +166,8 @@ class VoteStore:
         return StoredVotes(entry.record, blocks, "ok")
 
     def _replay(self, frame: bytes, log: bytes) -> tuple[_Entry, dict[bytes, bytes]]:
-        """Applies the vote store's `log` to the snapshot `frame`. Returns the last intact entry,
-        and the blocks that are stored as of that entry, by hash."""
+        """Applies the vote store's `log` to `frame`, an encoded snapshot. Returns the last intact
+        entry, and the blocks that are stored as of that entry, by hash."""
         blocks: dict[bytes, bytes] = {}
         end = 0
         while True:
@@ -228,8 +228,8 @@ class VoteStore:
     def accept_loss(self, note: bytes) -> None:
         """Records an operator's decision to vote despite a lost vote record, and resets the store.
 
-        `note` documents the decision and is kept permanently, but does not apply to later losses.
-        If the node crashes before the reset, the operator must repeat the decision.
+        `note` documents the decision and is kept permanently. A later loss needs a new decision. If
+        the node crashes before the reset, the operator must repeat the decision.
         """
         assert self.lost, "an intact vote record must never be discarded"
         assert len(note) <= OVERRIDE_BYTES_MAX
@@ -244,7 +244,7 @@ class VoteStore:
         self.renew()
 
     def overrides(self) -> tuple[bytes, ...]:
-        """Returns the operators' notes on deciding to vote despite a lost record, oldest first."""
+        """Returns the note of each decision to vote despite a lost vote record, oldest first."""
         found = (self._read(self.directory / name) for name in self._override_names())
         return tuple(raw for raw in found if raw is not None)
 
@@ -335,8 +335,8 @@ def _frame(body: bytes, previous: bytes = b"") -> bytes:
 
 
 def _intact(raw: bytes, start: int, previous: bytes = b"") -> bytes:
-    """Returns the log entry at offset `start` of `raw`, with its checksum and length. Returns empty
-    bytes if it is damaged, or does not follow the entry whose checksum is `previous`."""
+    """Returns the bytes of the log entry at offset `start` of `raw`, header included. Returns empty
+    bytes if the entry is damaged, or does not follow the entry whose checksum is `previous`."""
     body = start + _HEAD_BYTES
     frame = raw[start : body + int.from_bytes(raw[start + _HASH_BYTES : body], "big")]
     return frame if frame == _frame(frame[_HEAD_BYTES:], previous) else b""

@@ -104,8 +104,8 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
 def _testnet_node(
     organization: Organization, given: Mapping[str, object], ports: tuple[int, ...]
 ) -> TestnetNode:
-    """Describes a test node that listens on the loopback `ports`, unless the settings in `given`
-    specify other addresses."""
+    """Returns the entry for the node of `organization`. It listens on the loopback `ports`, unless
+    its node.toml overrides in `given` specify other addresses."""
     api = given.get("api.listen", f"{HOST}:{ports[0]}")
     scheme = "https" if "api.tls_certificate" in given else "http"
     # The sample senders' record numbers belong to the default identifier systems.

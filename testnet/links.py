@@ -16,5 +16,5 @@ def link(api: str, wallet: Wallet, page: str = "") -> str:
 
 
 def link_key(wallet: Wallet) -> str:
-    """Returns the wallet's private keys as they appear in a link."""
+    """Returns the wallet's private keys in base64url, for a link that signs in to the web app."""
     return to_base64url(WALLET.encode(replace(wallet, category_keys=())))

@@ -162,7 +162,8 @@ async def node_statuses(testnet: Testnet, names: Sequence[str] | None = None) ->
 async def await_agreement(
     testnet: Testnet, height: int, progress: Callable[[int], None], timeout_s: float = READY_S
 ) -> list[NodeStatus]:
-    """Waits until all nodes have the same tip, at `height` or above."""
+    """Waits until all nodes have the same tip, at `height` or above, and returns their statuses.
+    `progress` is called with the lowest height among the nodes."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         statuses = await node_statuses(testnet)
@@ -271,8 +272,8 @@ async def _heal(testnet: Testnet, name: str) -> None:
 
 
 async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
-    """Sends `call` to an endpoint of node `name` that exists only in development mode. Raises
-    `NotADevelopmentNode` in any other mode."""
+    """Sends the API request `call` to an endpoint of node `name` that exists only in development
+    mode. Raises `NotADevelopmentNode` in any other mode."""
     try:
         async with operating(testnet, name) as transport:
             await transport.call(call)

@@ -83,10 +83,10 @@ def _with_digests(contents: dict[str, bytes]) -> dict[str, bytes]:
 
 @cache
 def content_security_policy(*nodes: str) -> str:
-    """Returns a policy that allows only the web app's own origin, and requests to `nodes`.
+    """Returns a policy that allows only the web app's own origin and the API URLs in `*nodes`.
 
     WebAssembly is allowed because Argon2id and the barcode scanner need it. `frame-ancestors` comes
-    last, because `static_site` must drop it: a meta element cannot set it.
+    last so that it is easy to cut off when the policy goes in a meta element, which cannot set it.
     """
     digest = base64.b64encode(sha256(import_map().encode()).digest()).decode()
     return (

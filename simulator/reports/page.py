@@ -55,8 +55,8 @@ class _Picture:
     """One row per message: [time sent, time arrived, source, target, type, height, view, block,
     note, delivery outcome]."""
     marks: list[list[Any]] = field(default_factory=list)
-    """One row per event other than a message: [time, machine index or -1, kind, peer, height, view,
-    block, note]."""
+    """One row per trace event other than a message: its time, its machine's index (-1 for none),
+    and its fields `kind`, `peer`, `height`, `view`, `block` and `note`."""
     bands: list[list[int]] = field(default_factory=list)
     """One row per period in a view: [start, end, machine index, height, view]."""
     absences: list[list[Any]] = field(default_factory=list)

@@ -56,7 +56,7 @@ class Report:
     worker_errors: list[str] = field(default_factory=list)
     """Simulator errors that occurred outside any run."""
     scenarios: Counter[str] = field(default_factory=Counter)
-    """The number of runs of each scenario file. Coverage goals apply only if there are none."""
+    """The number of runs of each scenario file. If any ran, coverage goals are not required."""
     done: list[int] = field(default_factory=list)
     missing: list[int] = field(default_factory=list)
     """The seeds that did not run because the user interrupted."""
@@ -130,7 +130,7 @@ class Report:
         }
 
     def junit(self) -> str:
-        """Returns JUnit XML with a test case per run and, in large campaigns, per coverage goal."""
+        """Returns JUnit XML with a test case for each run and each required coverage goal."""
         cases = list(self._cases())
         failures = sum("<failure " in each for each in cases)
         errors = sum("<error " in each for each in cases)

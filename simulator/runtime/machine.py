@@ -51,16 +51,18 @@ from storage.votes import StoredVotes, VoteStore
 OldVotes = Literal["kept", "slots", "image", "forgotten"]
 """How much of the vote record is rolled back when a backup is restored.
 
-`kept`: nothing. `slots`: all but the high-water mark, which reveals the rollback if it is newer.
-`image`: everything; the node cannot detect this, and so counts as Byzantine. `forgotten`:
-everything, but the operator then runs `medlock votes forget`, so the node counts as honest.
+- `kept`: nothing.
+- `slots`: everything except the high-water mark, from which the node can detect the rollback.
+- `image`: everything. The node cannot detect this, and so counts as Byzantine.
+- `forgotten`: everything, but the operator runs `medlock votes forget`, so the node stays honest.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
-"""The fewest state changes between two bucket files. It is low, so short runs write several."""
+"""The work of writing a bucket file is spread over at least this many state changes. The number is
+low, so that even a short run writes several files."""
 LOG_HALF_BYTES: Final = 48 << 10
 """The size of each of the vote log's two copies. It is small, so that short runs fill the log."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
@@ -103,11 +105,11 @@ class Keyring:
 
     @property
     def newest(self) -> SigningKey:
-        """The most recently generated key, which the member will register on the ledger next."""
+        """The member's latest consensus key, which may not be registered on the ledger yet."""
         return self.held[-1]
 
     def of(self, public_key: bytes | None) -> SigningKey:
-        """Returns the signing key for `public_key`, or the keyring's oldest key if none matches."""
+        """Returns the private key for `public_key`, falling back to the member's oldest one."""
         return next((key for key in self.held if key.public == public_key), self.held[0])
 
     def make_next(self, in_use: bytes | None) -> SigningKey:
@@ -335,8 +337,8 @@ class Machine:
         return open_over(pairs, DATA, self.genesis.hash, disk, cycle_changes=CYCLE_CHANGES)
 
     def _has_keys(self) -> bool:
-        """Returns whether the ledger database has any entries. If it has some but lacks the one
-        that gives its format version, it is damaged."""
+        """Returns whether the ledger database has any entries, which tells a damaged database from
+        one that was never initialized."""
         return next(iter(self.ledger.pairs.scan(b"", None)), None) is not None
 
     def _open_attachments(self, power: Power, disk: MachineDisk) -> AttachmentStore:
@@ -425,9 +427,9 @@ class Machine:
         """Returns the high-water mark of the vote store in `files`, as a number that grows with
         each saved vote. A node uses the mark to detect that its vote record was rolled back.
 
-        With `load`, the store is first loaded, which advances the mark to the last saved vote. If
-        the mark is unreadable, returns minus infinity with `load` and infinity without. The caller
-        then treats the damage as a rollback that the node would detect.
+        `load` is set for a backup: loading its vote store advances the mark to the last saved vote.
+        An unreadable mark gives minus infinity for a backup, and infinity otherwise. Either way the
+        backup compares as older, which is right because a node also detects damage.
         """
         device = SimulatedDisk()
         device.restore(ROOT, files)

@@ -2,9 +2,9 @@
 
 As in the real mesh, a connection has two ordered channels, notifies both ends when it opens or
 closes, and loses the frames in flight when it breaks. Unlike TCP it can also lose single frames,
-which the protocol must tolerate because relays and full queues lose frames too. If one direction is
-blocked, the connection drops those frames for `SILENCE_S` seconds and then closes, as after a real
-ping timeout. Bans and wire versions use the production `p2p.scores` and `p2p.versions`.
+which the protocol must tolerate because full queues in real nodes lose frames too. If one direction
+is blocked, the connection drops those frames for `SILENCE_S` seconds and then closes, as after a
+real ping timeout. Bans and wire versions use the production `p2p.scores` and `p2p.versions`.
 
 If the network conditions set per-byte costs, queues have their real limits: a full consensus
 channel closes the connection, and a full bulk channel rejects frames.
@@ -102,7 +102,9 @@ class Endpoint:
         release: SoftwareVersion,
     ) -> None:
         """Creates an endpoint for the machine `name`, which equals `member` except for a twin
-        (`a2`). `events` receives its frames and connection changes, and is called in `context`."""
+        (`a2`). `events` is called, in the process's `context`, with its frames and connection
+        changes. `power`, `wall_ms` and `release` are the node's power supply, clock and software
+        version."""
         self.name = name
         self.member = member
         self.events = events
@@ -151,7 +153,7 @@ class _Lane:
     """The send queue of one channel in one direction, used if link or CPU speed is limited."""
 
     waiting_bytes: int = 0
-    """The bytes sent but not yet handled by the target."""
+    """The number of bytes sent on this channel that the receiving node has not handled yet."""
     free_at_us: int = 0
     """The time at which the last queued byte is transmitted."""
 
@@ -213,8 +215,8 @@ class Network:
         self.dial_all()
 
     def end_late_connections(self) -> None:
-        """Reconnects machines whose frames are due later than the current maximum delay, which
-        happens if they were sent while the network or a machine was slower."""
+        """Breaks and reopens each connection that still has frames delayed by an earlier slowdown,
+        so that new frames do not have to wait behind them."""
         latest_us = self._loop.now_us + int(self.conditions.delay_ms_max * 1_000)
         late = [key for key, at_us in self._last_us.items() if at_us > latest_us]
         for source, target, _ in late:

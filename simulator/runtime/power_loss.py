@@ -30,7 +30,8 @@ class Power:
         self._left = None
 
     def spend(self, kind: str) -> None:
-        """Counts one I/O operation toward a scheduled crash. Raises `PowerCut` if power is off."""
+        """Counts one operation of `kind` (`send`, `write`, `sync` or `work`) toward a scheduled
+        crash. Raises `PowerCut` if the power is off."""
         if not self.on:
             raise PowerCut
         if self._left is not None and (self._kind is None or self._kind == kind):

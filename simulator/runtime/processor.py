@@ -12,7 +12,7 @@ from limits.queue import FairQueue
 from simulator.runtime.loop import OWNER, Call, Owner, VirtualLoop
 
 FRAME_BYTES: Final = 1_000
-"""The measured CPU overhead of one frame, expressed as an equivalent number of bytes."""
+"""The measured fixed CPU cost of a frame, which equals that of handling this many bytes."""
 SIGNATURE_BYTES: Final = 3_000
 _WAITING_MAX: Final = 1 << 60
 """The CPU's queue limit, effectively infinite because connections limit their own queues."""

@@ -34,7 +34,7 @@ EventKind = Literal[
     "penalize",
     "note",
 ]
-"""The type of an event. Frame, connection and penalty events name the other node in `peer`.
+"""The type of a trace event. Those about two nodes, such as `send`, set `Event.peer`.
 
 `persist` and `commit` mean that a vote record or block became durable. `stop` means that the
 process ended by itself, `fault` is an injected fault, and `note` is free text.

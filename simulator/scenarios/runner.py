@@ -58,7 +58,7 @@ def play(
     """Runs `scenario` with `seed`, and calls `finished` with the simulation before closing it.
 
     An event that never fires or is impossible at its time makes the run fail. To allow such events,
-    pass `actions`, the object that performs the events; it lists them in `skipped`.
+    pass your own `ScenarioActions` as `actions`, and read them from its `skipped` list.
     """
     views, is_strict = DecisionViews(), actions is None
     actions = actions or ScenarioActions(scenario)
@@ -229,8 +229,8 @@ class ScenarioActions(Observer):
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
         """Performs a scenario's `event`.
 
-        An event can name its node as `same` or `any`. Those names are resolved with `context_node`:
-        the node that triggered the event, or the one that the preceding event acted on.
+        `context_node` is the node that triggered the event, or that the preceding event acted on.
+        It is used if the scenario file gives the event's node as "same" or "any".
         """
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
@@ -337,8 +337,8 @@ class ScenarioActions(Observer):
             self.simulation.crash(node, loss)
 
     def _resolve_node(self, name: str, context_node: str | None) -> str:
-        """Returns the machine that a scenario means by `name`, which can also be `primary`,
-        `backup`, `any` or `same` (`context_node`). Returns "" if no machine fits now."""
+        """Returns the machine that a scenario means by `name`, or "" if none fits now. `name` can
+        also be "primary", "backup", "any" or "same", which stands for `context_node`."""
         simulation = self.simulation
         if name == SAME:
             return context_node or ""

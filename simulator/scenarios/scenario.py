@@ -359,7 +359,7 @@ class _Reader:
         return events
 
     def _check_references(self, events: tuple[ScenarioEvent, ...], seconds: float) -> None:
-        """Checks that event IDs are unique and that each event's dependencies can be met."""
+        """Checks that event IDs are unique and that each event can fire in a run of `seconds`."""
         by_id: dict[str, ScenarioEvent] = {}
         for each in events:
             if each.id in by_id:
@@ -385,8 +385,8 @@ class _Reader:
     def _check_chain(
         self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
     ) -> None:
-        """Checks that the scenario events that follow one another (`after`) form no cycle and occur
-        before the run ends."""
+        """Follows the `after` keys from `event` to the events that it waits for. Checks that they
+        form no cycle, and that `event` is due within the run's length of `seconds`."""
         chain, delay_s = [event], event.delay_s
         while chain[-1].after:
             before = by_id[chain[-1].after]

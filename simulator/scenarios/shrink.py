@@ -72,7 +72,8 @@ def scenario_for_seed(seed: int) -> Scenario:
 
 
 def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], None]) -> ShrinkResult:
-    """Shrinks `scenario`. Raises `NothingToShrink` if it passes with its own seed."""
+    """Shrinks `scenario` for up to `within_s` wall-clock seconds, passing status lines to
+    `progress`. Raises `NothingToShrink` if the scenario passes with its own seed."""
     search = _Search(scenario, time.monotonic() + within_s, progress)
     is_finished = True
     try:
@@ -320,7 +321,7 @@ def _restricted_to(event: ScenarioEvent, names: set[str]) -> ScenarioEvent | Non
 
 
 def _without_dangling(events: Sequence[ScenarioEvent]) -> tuple[ScenarioEvent, ...]:
-    """Removes the events that refer to a missing event, and clears unused IDs."""
+    """Removes the scenario events that refer to a deleted event, and clears unused event IDs."""
     left = list(events)
     while True:
         ids = {each.id for each in left if each.id}

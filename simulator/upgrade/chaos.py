@@ -16,7 +16,8 @@ from simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4
-"""Multiplies the delay before new rules apply, in runs that also change the validator set."""
+"""In runs that also change the validator set, the delay between the vote for new rules and their
+activation is this many times longer."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
@@ -33,7 +34,7 @@ _EXERCISED: Final = (
     "inline_attachment_bytes_max",
     "validity_ms_max",
 )
-"""The parameters that affect the simulated load. They are changed more often than the others."""
+"""The network parameters that affect the simulated load, and that random changes favor."""
 BUNDLE_ACTIONS: Final = PARAMETER_RANGES["actions_max"].lowest + 1
 ATTACHMENT_BYTES: Final = (1_000, PARAMETER_RANGES["attachment_bytes_max"].lowest + 1)
 
@@ -70,8 +71,8 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Lets up to `seconds` of virtual time pass. Stops early if a block commits while approved
-        rules are not active yet, and then submits transactions and may inject a fault."""
+        """Lets up to `seconds` of virtual time pass. If a block commits between the vote for new
+        rules and their activation, stops waiting, submits transactions and may inject a fault."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):
@@ -124,7 +125,7 @@ class UpgradeChaos(Chaos):
             self.is_proposed = True
 
     def _change_parameters(self) -> None:
-        """Proposes a random parameter change, unless a pending one could make it invalid."""
+        """Proposes a random parameter change, unless one is pending, as the two could conflict."""
         simulation = self._simulation
         if any(
             isinstance(each.subject, ParametersChange) for each in simulation.amendments.pending

@@ -137,9 +137,9 @@ class ActiveParametersApply(Invariant):
                 self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Checks that `machine` is the right primary if `message` is a proposal in view 0. That is
-        the previous block's proposer, or the next validator if that proposer was removed or the
-        primary is due to rotate."""
+        """Checks that a proposal in view 0 is signed by the right primary. The previous block's
+        proposer stays primary, unless it was removed or the role is due to rotate. In those cases,
+        the next validator takes over."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:

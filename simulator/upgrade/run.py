@@ -33,15 +33,16 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
-"""The shortest period of fault injection, so that members have time to upgrade and vote. Only small
-networks get this minimum, because larger ones are too slow to simulate."""
+"""The minimum virtual seconds of fault injection, during which members upgrade and vote. It does
+not apply to networks of more than `SMALL` members, which are too slow to simulate that long."""
 SMALL: Final = 7
 
 
 def run_upgrade(
     seed: int, releases: Releases, *, profile: FaultProfile | None = None, keep_trace: bool = False
 ) -> Outcome:
-    """Simulates an upgrade between `releases`, by default with the fault profile of `seed`."""
+    """Simulates an upgrade from the old to the new software in `releases`. By default, the fault
+    `profile` is drawn from `seed`. `keep_trace` keeps all events, not only the latest."""
     if profile is None:
         profile = draw(seed)
         if profile.n + profile.standbys <= SMALL:

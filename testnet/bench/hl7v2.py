@@ -9,12 +9,12 @@ from node.operator.config import split_address
 from testnet.state import Testnet
 
 RESULTS: Final = 5
-"""The observations in each result message."""
+"""The number of observations in each laboratory result message that the benchmark sends."""
 
 
 async def messages_per_s(testnet: Testnet, member: str, patients: int) -> float:
-    """Returns the HL7 v2 messages per second that `member` commits. It sends one hospital admission
-    and one laboratory result for each of `patients` patients."""
+    """Returns the HL7 v2 messages per second that `member` commits. The benchmark sends one
+    hospital admission and one laboratory result for each of `patients` patients."""
     address = testnet.node(member).mllp
     assert address is not None, "every hospital of a test network has an MLLP port"
     reader, writer = await asyncio.open_connection(*split_address(address))

@@ -112,8 +112,9 @@ class _State(dict[bytes, bytes]):
 
 
 class Hospital:
-    """A synthetic hospital's record index, stored in `folder`. The benchmark's clinician may see
-    95% of the records: all of the hospital's own (90%) and half of another hospital's."""
+    """A synthetic hospital's record index, stored in `folder`. The hospital wrote 90% of the
+    records, and another one the rest. The benchmark's clinician may see all of the hospital's own
+    records, and half of the others."""
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)

@@ -37,7 +37,7 @@ class VerificationMeter:
 
     @property
     def us(self) -> float:
-        """The mean CPU time per verification, in microseconds. Read it after the meter stops."""
+        """The mean CPU time to verify a signature, in microseconds. Stop the meter first."""
         return self._spent_s / self._count * 1e6
 
     def in_verifications(self, ms: float) -> float:

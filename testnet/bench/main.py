@@ -80,8 +80,8 @@ ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_V: Final = 200.0
 STOCK_LIST_V: Final = 1_500.0
-"""The target time to list a member's stock, as a multiple of the time of one signature
-verification. It equals 100 ms on a machine that verifies 15,000 per second."""
+"""The target time to list a member's stock, in units of one signature verification (`_V`). It
+equals 100 ms on a machine that verifies 15,000 signatures per second."""
 RECALL_S: Final = 2.0
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
@@ -122,9 +122,10 @@ async def measure(
 ) -> dict[str, Any]:
     """Runs the benchmarks and returns the report.
 
-    `scale` multiplies the load (1 takes a few minutes). If `grow_to` is given, the CPU time per
-    transaction is measured again on a chain of that many transactions (a million take ten minutes).
-    If `items_to` is given, supply chain events and traces are also measured with that many items.
+    `scale` multiplies the load (at 1, a run takes a few minutes). If `grow_to` is given, the CPU
+    time per transaction is measured again on a chain of that many transactions (building a chain of
+    a million takes ten minutes). If `items_to` is given, supply chain events and traces are also
+    measured with that many items.
     """
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:

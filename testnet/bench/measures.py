@@ -59,12 +59,13 @@ class Throughput:
 
 
 async def throughput(testnet: Testnet, author: Author, count: int, actions: int) -> Throughput:
-    """Commits `count` transactions of `actions` records each, spread evenly over the nodes."""
+    """Measures `count` transactions of `actions` records each, spread evenly over the nodes."""
     return await load(testnet, author.transactions(count, actions), actions)
 
 
 async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: int) -> Throughput:
-    """Commits the `signed` transactions of `records` records each, spread evenly over the nodes."""
+    """Commits the `signed` transactions, spread evenly over the nodes, and returns the measured
+    rates and CPU cost. `records` is the number of records in each transaction."""
     count = len(signed)
     names = [node.name for node in testnet.nodes]
     shares = [signed[index :: len(names)] for index in range(min(count, len(names)))]
@@ -103,7 +104,8 @@ async def _commit_share(
 @dataclass(frozen=True, slots=True)
 class Growth:
     """How the cost of a transaction grows with the chain. `early` and `late` measure one-action
-    transactions on a short and a long chain, and `many_actions` large ones on the long chain."""
+    transactions on a short and a long chain, and `many_actions` measures transactions with many
+    actions on the long chain."""
 
     early: Throughput
     late: Throughput
@@ -115,7 +117,8 @@ class Growth:
 async def growth(
     testnet: Testnet, author: Author, target: int, progress: Callable[[str], None]
 ) -> Growth:
-    """Measures CPU time per transaction on chains of `GROWTH_FROM` and `target` transactions."""
+    """Grows the chain to `GROWTH_FROM` and then to `target` transactions, and measures the CPU time
+    per transaction at both lengths. `progress` is called with status lines."""
     names = [node.name for node in testnet.nodes]
     costs: list[Throughput] = []
     curve: list[tuple[float, float]] = []

@@ -1,4 +1,4 @@
-"""Measures a search by patient as the patient's record grows."""
+"""Measures how a FHIR search for one patient slows down as they get more records."""
 
 import os
 from pathlib import Path
@@ -22,11 +22,11 @@ ROUNDS: Final = 5
 
 
 async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> list[float]:
-    """Measures how the cost of a FHIR search depends on the size of a patient's record.
+    """Measures how the cost of a FHIR search depends on how many records a patient has.
 
-    For each number in `sizes`, it creates a patient with that many records, and returns the node's
-    CPU time in ms to find their one allergy. The patients take turns, in `ROUNDS` rounds of
-    `searches` searches. Uses a network of one node in `path`.
+    For each number in `sizes`, creates a patient with that many records, one of which is an
+    allergy, and returns the node's CPU time in ms to search for it. The patients take turns, in
+    `ROUNDS` rounds of `searches` searches. Uses a network of one node in `path`.
     """
     testnet = make_testnet(path, Settings(1))
     name = testnet.nodes[0].name

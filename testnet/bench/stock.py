@@ -50,7 +50,7 @@ def stock_list_ms() -> float:
 
 def _entries() -> Iterator[tuple[bytes, bytes]]:
     """Yields the state entries (key, value) of the stock that the benchmark lists. The member has
-    one pack of each lot, and every four products are interchangeable."""
+    one pack of each lot, and the products form groups of four interchangeable ones."""
     lots = STOCK_LOTS // PRODUCTS
     usage = UsageEntry(_DAY, (PIECE,) * USAGE_DAYS, 2**USAGE_DAYS - 1, lots, 0)
     for number in range(PRODUCTS):

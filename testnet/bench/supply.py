@@ -118,7 +118,7 @@ class Goods:
 
 
 async def commission(goods: Goods, count: int) -> Throughput:
-    """Commits `count` events that each commission 1,000 packs. Returns the throughput."""
+    """Commits `count` events that each commission 1,000 packs, and measures their rate and cost."""
     made = await asyncio.to_thread(goods.commissionings, count)
     return await load(goods.testnet, made, EVENT_ITEMS)
 
@@ -148,7 +148,7 @@ async def travel(goods: Goods) -> str:
 
 
 async def _commit_capture(goods: Goods, member: str, event: Event) -> None:
-    """Commits an event and waits for all nodes, so that the next member's node has seen it."""
+    """Commits `event` as `member`, and waits until all nodes have it, so any member can go next."""
     await goods.commit(member, _signed(goods.capture(member, event)))
     await await_agreement(goods.testnet, 1, lambda _: None, WAIT_S)
 

@@ -118,8 +118,8 @@ def attaching(member: str, container: str, device: str, at_ms: int) -> Event:
 def measuring(
     member: str, container: str, device: str, celsius: tuple[str, str], span_ms: tuple[int, int]
 ) -> Event:
-    """Returns a sensor report for `container`. `celsius` is the (minimum, maximum) temperature
-    during the period `span_ms`, which is (start, end)."""
+    """Returns an event with the sensor `device`'s report on `container`. `celsius` is the (minimum,
+    maximum) temperature during the period `span_ms`, which is (start, end)."""
     start_ms, end_ms = span_ms
     return {
         **_event("ObjectEvent", member, "sensor_reporting", "", end_ms),

@@ -64,8 +64,8 @@ class Route:
 def rounds(
     volumes: Volumes, product: str, seed: int, now_ms: Callable[[], int], route: Route | None = None
 ) -> Iterator[Round]:
-    """Yields the supply chain steps for each lot of the GTIN `product`. `seed` fixes the IDs, and
-    `route` names the members that the goods pass through."""
+    """Yields the transactions for each lot of the GTIN `product`, grouped by supply chain step.
+    `seed` fixes the IDs, and `route` names the members that the goods pass through."""
     rng = random.Random(seed)  # noqa: S311 - demo data only
     for number in range(volumes.lots):
         yield from _lot(
