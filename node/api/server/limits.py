@@ -29,6 +29,8 @@ REQUEST_LINE_BYTES_MAX: Final = 1 << 14
 reaches the check that explains the error."""
 HEADER_LINES_MAX: Final = 64
 READ_BUFFER_BYTES: Final = 1 << 16
+UNSENT_BYTES_MAX: Final = 1 << 17
+"""How much of a connection's output may wait in the kernel for the client to make room."""
 SHUTDOWN_S_MAX: Final = 5.0
 
 # Requests

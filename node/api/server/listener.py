@@ -27,6 +27,7 @@ from node.api.server.limits import (
     READ_BUFFER_BYTES,
     REQUEST_LINE_BYTES_MAX,
     SHUTDOWN_S_MAX,
+    UNSENT_BYTES_MAX,
 )
 from node.api.server.problems import Problem
 from node.operator.errors import InvalidSetting, TlsRequired, listen_error
@@ -166,6 +167,9 @@ def open_port(host: str, port: int) -> sockets.socket:
     if hasattr(sockets, "TCP_USER_TIMEOUT"):
         # Connections inherit this option, which drops a client that stops reading a response.
         socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_USER_TIMEOUT, round(1_000 * CHUNK_S_MAX))
+    if hasattr(sockets, "TCP_NOTSENT_LOWAT"):
+        # Otherwise the node produces megabytes for each such client, and the kernel keeps them.
+        socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     return socket
 
 

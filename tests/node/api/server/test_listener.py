@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from node.api.server import dispatch, listener
 from node.api.server.app import make_app
+from node.api.server.limits import UNSENT_BYTES_MAX
 from node.api.server.listener import Runner, TlsFiles, serve
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, open_port
@@ -373,3 +374,12 @@ async def test_drops_a_client_that_does_not_read_its_responses(
         with socket.create_connection(("127.0.0.1", int(runner.url.rpartition(":")[2]))) as client:
             client.sendall(b"GET /endless HTTP/1.1\r\nHost: localhost\r\n\r\n")
             await ended.wait()
+
+
+def test_the_kernel_keeps_little_output_for_a_client_that_does_not_read() -> None:
+    with listener.open_port("127.0.0.1", 0) as port, socket.socket() as client:
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
+        client.connect(port.getsockname())
+        port.setblocking(True)
+        with port.accept()[0] as accepted:
+            assert accepted.send(bytes(8 << 20), socket.MSG_DONTWAIT) < 2 * UNSENT_BYTES_MAX
