@@ -9,13 +9,14 @@ PROXY protocol header and then use TLS, and the line also waits for `HANDSHAKES`
 """
 
 import asyncio
-import asyncio.sslproto
 import gc
 import ssl
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
+
+import uvloop
 
 from node.operator.descriptors import raise_limit
 
@@ -131,8 +132,9 @@ async def crowd(
     host: str, port: int, state: str, proxy: str | None = None, certificate: str | None = None
 ) -> None:
     context = ssl.create_default_context(cafile=certificate) if certificate else None
-    # asyncio allocates this much per connection; the default would add up to over a gigabyte.
-    asyncio.sslproto.SSLProtocol.max_size = 1 << 12
+    if context is not None:
+        # Some systems prefer a curve that makes each handshake five times as expensive.
+        context.set_ecdh_curve("prime256v1")
     opening = asyncio.Semaphore(OPENING)
     arrived, everyone = count(1), asyncio.Event()
     handshakes, encrypted = count(1), asyncio.Event()
@@ -181,4 +183,4 @@ async def crowd(
 if __name__ == "__main__":
     raise_limit()
     gc.set_threshold(100 * CONNECTIONS)  # Each collection scans all the open connections.
-    asyncio.run(crowd(sys.argv[1], int(sys.argv[2]), *sys.argv[3:]))
+    uvloop.run(crowd(sys.argv[1], int(sys.argv[2]), *sys.argv[3:]))
