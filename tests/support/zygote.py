@@ -9,9 +9,10 @@ import atexit
 import ctypes
 import gc
 import importlib
-import json
+import marshal
 import os
 import pkgutil
+import runpy
 import select
 import shutil
 import signal
@@ -38,17 +39,23 @@ HASH_SEEDS = ("1", "2")
 """One server runs per seed, so that nodes disagree if a result depends on the order of a set."""
 PR_SET_CHILD_SUBREAPER = 36
 CRASHED = 98
+IMPORTED_LATE = ("cryptography.hazmat.backends.openssl", "encodings.idna", "uvloop")
+"""Modules that every node would otherwise import after the fork."""
+PRELUDE = "ZYGOTE_PRELUDE"
+"""The environment variable that names a script for the fork to run before its command."""
 _NUMBER = struct.Struct("i")
 """A server replies with two numbers: the fork's PID, and later its exit code."""
 _PROGRAM = """#!{python} -IS
-import json, os, socket, struct, sys
-with socket.socket(socket.AF_UNIX) as zygote:
-    zygote.connect({path!r})
-    socket.send_fds(zygote, [b"\\0"], [0, 1, 2])
-    zygote.sendall(json.dumps([sys.argv[1:], dict(os.environ), os.getcwd(), False]).encode())
-    zygote.shutdown(socket.SHUT_WR)
-    sys.exit(struct.unpack("ii", zygote.makefile("rb").read(8))[1])
+import _socket, _struct, marshal, os, sys
+zygote = _socket.socket(_socket.AF_UNIX)
+zygote.connect({path!r})
+zygote.sendmsg([b"0"], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, _struct.pack("iii", 0, 1, 2))])
+zygote.sendall(marshal.dumps([sys.argv[1:], dict(os.environ), os.getcwd(), False]))
+zygote.shutdown(_socket.SHUT_WR)
+with open(zygote.detach(), "rb") as reply:
+    os._exit(_struct.unpack("ii", reply.read(8))[1])
 """
+"""Uses only built-in modules. Importing `json` and `socket` would triple its cost."""
 _INSTALLED_PROGRAM = """#!/bin/sh
 [ -e '{folder}/used'"$1" ] && exec '{forked}' "$@"
 : >'{folder}/used'"$1"
@@ -82,6 +89,11 @@ def installed_program(real: Path) -> Path:
     forked = _start_servers(real.with_name("python"), folder, environ, "medlock.", "")
     text = _INSTALLED_PROGRAM.format(folder=folder, forked=forked, real=real)
     return _write_program(folder, text)
+
+
+def launcher(script: Path) -> str:
+    """Returns a `--launcher` that runs `script` in each node, after the product is imported."""
+    return f"env {PRELUDE}={script}"
 
 
 def _start_servers(python: Path, cwd: Path, environ: dict[str, str], *arguments: str) -> Path:
@@ -139,7 +151,7 @@ class Fork:
         self._socket.connect(str((servers or program().parent) / seed))
         socket.send_fds(self._socket, [b"\0"], streams)
         request = [words, dict(environ), str(Path.cwd()), new_session]
-        self._socket.sendall(json.dumps(request).encode())
+        self._socket.sendall(marshal.dumps(request))
         self._socket.shutdown(socket.SHUT_WR)
         self.pid = self._receive()
         self.returncode: int | None = None
@@ -187,6 +199,7 @@ def serve(address: Path, prefix: str) -> None:
         for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
             with suppress(ImportError):  # An optional dependency may be missing.
                 importlib.import_module(module.name)
+    _warm_up(prefix)
     forking = vars(subprocess) | {"Popen": partial(_start_node, address.parent)}
     vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
     take_turns(sys.modules[f"{prefix}testnet.plan"].free_ports)
@@ -220,9 +233,25 @@ def serve(address: Path, prefix: str) -> None:
             _reply(caller, pid)
 
 
+def _warm_up(prefix: str) -> None:
+    """Does some of the work that is the same in every node, once for all of them."""
+    for name in IMPORTED_LATE:
+        importlib.import_module(name)
+    # Compiling the routes' regular expressions, which `re` caches, is a sixth of a node's startup.
+    route = sys.modules[f"{prefix}node.api.server.routing"].Route
+    router = sys.modules["aiohttp.web"].UrlDispatcher()
+    for each in gc.get_objects():
+        if type(each) is route:
+            for pattern in (each.pattern, *each.aliases):
+                router.add_resource(pattern)
+
+
 def _start_node(servers: Path, command: list[str], **options: Any) -> Any:
-    """Replaces `Popen` where a test network starts a node. A launcher needs a real program."""
-    if command[0] != sys.executable:
+    """Replaces `Popen` where a test network starts a node. Only our `launcher` can fork."""
+    variable, _, script = command[1].partition("=")
+    if variable == PRELUDE:
+        options["env"][PRELUDE] = script
+    elif command[0] != sys.executable:
         return subprocess.Popen(command, **options)
     with Path(os.devnull).open("rb") as nothing:
         return Fork(
@@ -253,7 +282,7 @@ def _run(caller: socket.socket, main: Callable[[list[str]], object]) -> NoReturn
     try:
         with caller, caller.makefile("rb") as request:
             _, streams, _, _ = socket.recv_fds(caller, 1, 3)
-            arguments, environment, folder, new_session = json.load(request)
+            arguments, environment, folder, new_session = marshal.load(request)
         if new_session:
             os.setsid()
         for stream, descriptor in enumerate(streams):
@@ -264,6 +293,8 @@ def _run(caller: socket.socket, main: Callable[[list[str]], object]) -> NoReturn
         os.environ.update(environment)
         time.tzset()
         sys.argv = ["medlock", *arguments]
+        if PRELUDE in os.environ:
+            runpy.run_path(os.environ[PRELUDE])
         main(arguments)
     except SystemExit as ended:
         code = int(ended.code or 0)

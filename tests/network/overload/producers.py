@@ -38,6 +38,7 @@ OCTETS: Final = "application/octet-stream"
 FHIR: Final = "application/fhir+json"
 UPLOAD_BYTES: Final = 64 << 20
 DOCUMENT_BYTES: Final = 8 << 20
+CHUNK_BYTES: Final = 1 << 18
 INLINE_BYTES: Final = 250_000
 
 
@@ -124,7 +125,9 @@ async def unfinished(
     """Starts requests that announce `size` bytes of body and send only `sent` bytes."""
 
     async def body() -> AsyncIterator[bytes]:
-        yield bytes(sent)
+        # asyncio takes quadratic time to send one large chunk.
+        for start in range(0, sent, CHUNK_BYTES):
+            yield bytes(min(CHUNK_BYTES, sent - start))
         await asyncio.Event().wait()
 
     headers = {

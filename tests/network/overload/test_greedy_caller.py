@@ -14,6 +14,7 @@ from tests.network.delays import DELAY_MAX, NOISE, Meter
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet
 from tests.network.overload.producers import PATIENTS, PRODUCERS, Callers, Table, gets_health
+from tests.support import zygote
 from tests.support.campaign import rounds
 from tests.support.waiting import async_until
 
@@ -38,13 +39,14 @@ SHARES = {
 }
 """The minimum usage of each shared table while the greedy caller is active."""
 SMALLER_TABLES = """
-import node.api.server.limits
-node.api.server.limits.TOKENS_MAX = 1_024
-node.api.server.limits.JTI_MAX = 8_192
+import node.api.auth.assertions, node.api.auth.tokens, node.api.server.calls
+node.api.auth.tokens.TOKENS_MAX = node.api.server.calls.TOKENS_MAX = 1_024
+node.api.auth.assertions.JTI_MAX = 8_192
 """
 """Only a campaign takes the time for the 32,768 sign-ins that fill the real tables."""
 LOWER_LIMITS = f"""
-import gateway.records.access_log, gateway.records.local_log
+import gateway.fhir.http.patient_searches, gateway.records.access_log, gateway.records.local_log
+gateway.fhir.http.patient_searches.WAITING_MAX = {2 * PATIENTS}
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
 gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
 gateway.records.local_log.REPEATED_LINES_MAX = 0
@@ -120,11 +122,10 @@ async def test_a_caller_that_takes_all_its_shares_does_not_delay_others(network:
 def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
     """Callers on a separate network, because its tables stay full for minutes."""
     folder = tmp_path_factory.mktemp("callers")
-    (folder / "sitecustomize.py").write_text(
-        LOWER_LIMITS if rounds(1) > 1 else SMALLER_TABLES + LOWER_LIMITS
-    )
+    script = folder / "limits.py"
+    script.write_text(LOWER_LIMITS if rounds(1) > 1 else SMALLER_TABLES + LOWER_LIMITS)
     network = Testnet(folder / "testnet")
-    network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", f"env PYTHONPATH={folder}")
+    network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", zygote.launcher(script))
     gateways = Gateways(network)
     made = Callers(gateways)
     try:

@@ -11,6 +11,7 @@ from client.builder import Provision
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, Gateways
 from tests.network.harness import running
+from tests.support import zygote
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -25,8 +26,9 @@ shortens the retry delay, which applies if the kill makes the gateway process th
 
 @pytest.fixture
 def gateways(tmp_path: Path) -> Iterator[Gateways]:
-    (tmp_path / "sitecustomize.py").write_text(UNCHECKED)
-    with running(tmp_path / "testnet", "--launcher", f"env PYTHONPATH={tmp_path}") as network:
+    script = tmp_path / "unchecked.py"
+    script.write_text(UNCHECKED)
+    with running(tmp_path / "testnet", "--launcher", zygote.launcher(script)) as network:
         yield Gateways(network)
 
 
