@@ -10,6 +10,7 @@ PROXY protocol header and then use TLS, and the line also waits for `HANDSHAKES`
 
 import asyncio
 import gc
+import socket
 import ssl
 import sys
 from collections.abc import Awaitable, Callable
@@ -29,6 +30,7 @@ HANDSHAKES = 600
 RECONNECT_S = 0.1
 """The pause before a closed connection is reopened."""
 DRIP_S = 0.5
+IP_BIND_ADDRESS_NO_PORT = 24
 HOST = b"Host: node.example\r\n"
 FORM = b"Content-Type: application/x-www-form-urlencoded\r\n"
 
@@ -128,6 +130,18 @@ async def start_tls(writer: asyncio.StreamWriter, caller: str, context: ssl.SSLC
     await writer.start_tls(context, server_hostname="127.0.0.1")
 
 
+async def connect(
+    source: str, host: str, port: int
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Opens a connection from the address `source`."""
+    with socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as new:
+        # Otherwise `bind` searches for milliseconds among the ports of recently closed connections.
+        new.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+        new.bind((source, 0))
+        await asyncio.get_running_loop().sock_connect(new, (host, port))
+        return await asyncio.open_connection(sock=socket.socket(fileno=new.detach()))
+
+
 async def crowd(
     host: str, port: int, state: str, proxy: str | None = None, certificate: str | None = None
 ) -> None:
@@ -146,11 +160,9 @@ async def crowd(
         act = FORWARDED[state](forwarded_for) if proxy else STATES[state]
         first = True
         while True:
-            with suppress(OSError):
+            with suppress(OSError, RuntimeError):  # uvloop raises the latter for a late write.
                 async with opening:
-                    reader, writer = await asyncio.open_connection(
-                        host, port, local_addr=(proxy or address, 0), limit=1 << 16
-                    )
+                    reader, writer = await connect(proxy or address, host, port)
                 if first and next(arrived) == CONNECTIONS:
                     everyone.set()
                 try:
