@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.content import content_id_of, open_content
-from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.facts import NO_KEYS, capture_of, serials_named
 from client.errors import Tampered
@@ -74,19 +73,18 @@ def open_document(attachment: bytes, entry: EventEntry, key: CategoryKey, chain_
 
 
 def compare(
+    event: Event,
     document: bytes,
     entry: EventEntry,
     key: CategoryKey,
     parties: Mapping[str, str],
     hidden: Mapping[str, bytes | None] = NO_KEYS,
 ) -> OpenedEvent:
-    """Parses the decrypted event `document` and reports how it differs from its ledger `entry`.
+    """Reports how `event`, parsed from the decrypted `document`, differs from its ledger `entry`.
 
     `key` is the event's category key, and `parties` maps GLNs to members. `hidden` maps the GTINs
     of products with hidden serial numbers to their keys, or to None if the reader lacks the key.
-    Raises `InvalidMessage` if the document is not an event.
     """
-    (event,) = parse_document(document).events
     named = event_key(event.event_id, key)
 
     def facts(keys: Mapping[str, bytes]) -> SupplyCapture:
@@ -110,7 +108,8 @@ def compare(
         # The event predates its product's registration, so its serial numbers are not hidden.
         return OpenedEvent(event, document, tuple(_differences(in_clear, entry)))
     if not unverifiable:
-        return OpenedEvent(event, document, tuple(_differences(facts(keys), entry)))
+        action = facts(keys) if keys else in_clear
+        return OpenedEvent(event, document, tuple(_differences(action, entry)))
     parent_hidden = event.parent is not None and event.parent.gtin in unverifiable
     left_out = {REST, "parent"} if parent_hidden else {REST}
     found = [each for each in _differences(in_clear, entry) if each not in left_out]

@@ -94,7 +94,7 @@ async def _opened(
         raw = open_document(attachment, entry, key, session.network.chain_id)
         (event,) = parse_document(raw).events
         hidden = await products.readable(event)
-        opened = compare(raw, entry, key, await parties.of(event), hidden)
+        opened = compare(event, raw, entry, key, await parties.of(event), hidden)
     except NotARecipient:
         return None
     except (Tampered, InvalidMessage) as error:

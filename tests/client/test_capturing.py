@@ -115,7 +115,8 @@ class Harness:
         )
         attachment = self.ledger.attachments[entry.content.ciphertext]
         document = open_document(attachment, entry, key, "net")
-        return document, compare(document, entry, key, {}).differs
+        (event,) = parse_document(document).events
+        return document, compare(event, document, entry, key, {}).differs
 
 
 @pytest.fixture

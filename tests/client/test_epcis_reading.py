@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from client.crypto.category import CategoryKey, CategoryName
+from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.epcis_reading import REST, OpenedEvent, compare
 from client.event_capture import event_key, standalone
@@ -55,7 +56,8 @@ def reported(event: dict[str, Any], hidden: dict[str, bytes]) -> EventEntry:
 def opened(
     event: dict[str, Any], entry: EventEntry, hidden: dict[str, bytes | None]
 ) -> OpenedEvent:
-    return compare(standalone(read(event))[1], entry, KEY, {}, hidden)
+    document = standalone(read(event))[1]
+    return compare(*parse_document(document).events, document, entry, KEY, {}, hidden)
 
 
 @pytest.mark.parametrize("event", [OBJECT, AGGREGATION, modified(AGGREGATION, parentID=f"{PACK}9")])

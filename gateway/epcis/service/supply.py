@@ -140,6 +140,6 @@ class Supply:
             (event,) = parse_document(document).events
             parties = parties_of(self._submitter.backend.store.state, event)
             hidden = self.products.readable(event)
-            return bool(compare(document, entry, key, parties, hidden).differs)
+            return bool(compare(event, document, entry, key, parties, hidden).differs)
         except (InvalidMessage, ValueError):
             return True
