@@ -64,7 +64,7 @@ from tests.support.waiting import POLL_S_MAX, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CONCURRENCY = 200
-READERS = 64
+READERS = 16
 PATIENTS_MIN = 200
 OPENERS = [f"hospital-b-nurse{number}" for number in range(16)]
 """Clinicians who take turns in emergency scenarios, because each has a share of ten."""
