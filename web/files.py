@@ -3,7 +3,7 @@
 import base64
 import gzip
 from collections.abc import Mapping, Sequence
-from functools import cache, cached_property
+from functools import cache
 from hashlib import sha256
 from html import escape
 from pathlib import PurePosixPath
@@ -37,10 +37,11 @@ class File:
         self.media_type = _MEDIA_TYPES[PurePosixPath(name).suffix]
         self.content = content
         self.digest = sha256(content).hexdigest()
+        self.compressed: bytes | None = None
 
-    @cached_property
-    def compressed(self) -> bytes:
-        return gzip.compress(self.content, mtime=0)
+    def compress(self) -> bytes:
+        self.compressed = gzip.compress(self.content, mtime=0)
+        return self.compressed
 
 
 @cache

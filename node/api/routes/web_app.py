@@ -85,7 +85,8 @@ def _is_local(call: Call) -> bool:
 )
 async def get_web_app_file(call: Call) -> web.Response:
     """Returns a file of the web app. The file `files.json` lists all files with their SHA-256."""
-    served = await call.backend.in_thread(files)
+    # A switch to a thread costs more than the rest of the request, so only slow work gets one.
+    served = files() if files.cache_info().currsize else await call.backend.in_thread(files)
     if not served:
         raise Problem(
             404,
@@ -108,5 +109,5 @@ async def get_web_app_file(call: Call) -> web.Response:
         return web.Response(status=304, headers=headers)
     if "gzip" not in call.request.headers.get("Accept-Encoding", ""):
         return web.Response(body=found.content, headers=headers)
-    compressed = await call.backend.in_thread(lambda: found.compressed)
+    compressed = found.compressed or await call.backend.in_thread(found.compress)
     return web.Response(body=compressed, headers=headers | {"Content-Encoding": "gzip"})
