@@ -37,9 +37,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
         server.shutdown()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")
 def playwright() -> Iterator[Playwright]:
-    """Module-scoped, because no async test can run while Playwright is active."""
+    """Ends with this folder, because no async test can run while Playwright is active."""
     if CHROMIUM is None:
         pytest.skip("chromium is not on the PATH")
     with sync_playwright() as started:
