@@ -92,7 +92,8 @@ def check_not_self(session: Session, principal: bytes) -> None:
     if principal == session.wallet.principal:
         raise InvalidArgument(
             "administrators cannot block themselves or replace their own keys with --card",
-            fix="run `medlock principal rotate-key --as WALLET` without a card",
+            fix="ask another administrator, or replace your own keys with `medlock principal "
+            "rotate-key --as WALLET`",
         )
 
 

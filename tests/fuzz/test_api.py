@@ -19,7 +19,7 @@ import msgspec
 import pytest
 import requests
 import schemathesis
-from hypothesis import given
+from hypothesis import given, note
 from hypothesis import strategies as st
 from schemathesis.checks import not_a_server_error
 from schemathesis.specs.openapi.checks import (
@@ -245,8 +245,8 @@ def call(target: Target, role: str, case: Any) -> None:
         assert definition["security"] == [] or role != "anonymous", definition["operationId"]
 
 
-@pytest.mark.parametrize("role", ROLES)
-def test_every_response_matches_the_openapi_document(target: Target, role: str) -> None:
+def test_every_response_matches_the_openapi_document(target: Target) -> None:
+    """Sends each request in every role, because generating one costs more than serving it."""
     for result in target.schema.get_all_operations():
         operation = result.ok()
         if operation.definition.raw["operationId"] == STREAMING:
@@ -258,7 +258,9 @@ def test_every_response_matches_the_openapi_document(target: Target, role: str) 
             for name in case.path_parameters or {}:
                 if data.draw(st.booleans()):
                     case.path_parameters[name] = data.draw(st.sampled_from(target.known[name]))
-            call(target, role, case)
+            for role in ROLES:
+                note(f"role: {role}")
+                call(target, role, case)
 
         fuzz()
 
