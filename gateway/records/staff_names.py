@@ -34,6 +34,8 @@ STAFF_NAMESPACE: Final = "staff names"
 NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16
 """A reader's name is sealed to the patient and to at most this many of the patient's proxies."""
+APPOINTMENTS_SCAN_MAX: Final = 1_024
+"""The most appointments, including ended ones, that are read to find a patient's proxies."""
 TRANSACTION_NAMES_MAX: Final = 16
 
 
@@ -137,8 +139,9 @@ class ReaderIntroducer:
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
         """Returns the patient and the patient's active proxies as key recipients."""
         at_ms = self._submitter.next_block_ms()
-        proxies = APPOINTMENT.page(state, patient, PROXIES_MAX)
-        people = [patient, *(proxy for proxy, entry in proxies if is_active(entry, at_ms))]
+        appointments = APPOINTMENT.page(state, patient, APPOINTMENTS_SCAN_MAX)
+        proxies = [proxy for proxy, entry in appointments if is_active(entry, at_ms)]
+        people = [patient, *proxies[:PROXIES_MAX]]
         found = [(each, queries.principal(state, each)) for each in people]
         return tuple(
             Recipient(each, entry.encryption_key) for each, entry in found if entry is not None

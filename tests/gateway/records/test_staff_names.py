@@ -26,10 +26,14 @@ def staff(harness: Harness, tmp_path: Path) -> Path:
     return path
 
 
-async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: Path) -> None:
+async def test_reader_is_disclosed_to_the_patient_once(
+    harness: Harness, staff: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (record,) = await harness.register(b"{}")
-    guardian = new_wallet("proxy", None, harness.hospitals.random)
-    former = new_wallet("proxy", None, harness.hospitals.random)
+    # The former proxy sorts first, and must not use up the only place.
+    monkeypatch.setattr("gateway.records.staff_names.PROXIES_MAX", 1)
+    proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(2)]
+    former, guardian = sorted(proxies, key=lambda each: each.principal)
     for proxy in (guardian, former):
         builder = harness.builder(harness.anna)
         builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
