@@ -37,7 +37,6 @@ from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import check_owner, confirm_appointment, may_see, only_author
 from node.api.server.calls import Call
-from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.paging import or_404, read_page, read_state, to_page
 from node.api.server.parameters import AFTER_VERSION, LIMIT, PATIENT, identifier, paginated
 from node.api.server.problems import not_found
@@ -103,12 +102,12 @@ async def list_care_plans(call: Call) -> Page[Any]:
     """Lists the current versions of a patient's care plans, with the patient's responses."""
     owner = call.arguments["owner"]
     author = await only_author(call, owner, "care")
-
-    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, CarePlanEntry]]:
-        found = CARE_PLAN.page(state, owner, RECORDS_SCAN_MAX if author else limit, after)
-        return [row for row in found if author in {None, organization_owner(row[1].organization)}]
-
-    return await read_page(call, rows, endpoints.CARE_PLANS.item)
+    return await read_page(
+        call,
+        lambda state, *page: CARE_PLAN.page(state, owner, *page),
+        endpoints.CARE_PLANS.item,
+        (lambda row: organization_owner(row[1].organization) == author) if author else None,
+    )
 
 
 async def _check_plan(call: Call, plan: bytes) -> None:

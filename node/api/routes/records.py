@@ -1,5 +1,6 @@
 """Routes for records and their category keys."""
 
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -14,13 +15,13 @@ from ledger.access.decision import author_of
 from ledger.access.patient_queries import release_cursor
 from ledger.ids import owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
-from ledger.schema.record import RECORD, CategoryEntry, RecordEntry
+from ledger.schema.record import CATEGORY, RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import check_owner, may_see, only_author
 from node.api.server.calls import Call
-from node.api.server.limits import INLINE_BYTES_MAX, RECORDS_SCAN_MAX
-from node.api.server.paging import read_page, read_state, to_page
+from node.api.server.limits import INLINE_BYTES_MAX
+from node.api.server.paging import read_page, read_state, scan_page, to_page
 from node.api.server.parameters import (
     AFTER_VERSION,
     LIMIT,
@@ -59,26 +60,21 @@ async def list_records(call: Call) -> Page[RecordPreview]:
     owner, category, limit = (call.arguments[name] for name in ("owner", "category", "limit"))
     author = await only_author(call, owner, category=category or None)
 
+    def is_wanted(row: tuple[bytes, RecordEntry]) -> bool:
+        is_in_category = not category or _category_of(row[1]) == category
+        return is_in_category and author in {None, author_of(*row)}
+
     def read(state: StateReader) -> Page[RecordPreview]:
         view = decoded(state)
         scope = scope_of(view, owner)
-        # A filtered list stops early instead of scanning all records of a large owner.
-        scan_max = RECORDS_SCAN_MAX if category or author else limit + 1
-        scanned = RECORD.page(view, owner, scan_max, call.arguments["after"])
-        found = [
-            each
-            for each in scanned
-            if (not category or _category_of(each[1]) == category)
-            and author in {None, author_of(*each)}
-        ]
-        page = to_page(found, limit, lambda row: row[0].hex())
+        query = partial(RECORD.page, view, owner, after=call.arguments["after"])
+        page = scan_page(query, limit, is_wanted if category or author else None)
         items = []
         for record, entry in page.items:
             erased = is_erased(scope, _category_of(entry)) or is_record_erased(view, record)
             writer = describe_principal(view, owner, entry.actor, entry.organization)
             items.append(RecordPreview(record, entry, erased, None, None, writer))
-        stopped_at = scanned[-1][0].hex() if len(scanned) == scan_max else None
-        return Page(tuple(items), page.next or stopped_at)
+        return Page(tuple(items), page.next)
 
     page = await read_state(call, read)
     return page if call.arguments["content"] == "none" else await _with_content(call, page)
@@ -107,13 +103,14 @@ async def list_versions(call: Call) -> Page[RecordEntry]:
 @ROUTES.get(endpoints.CATEGORIES, PATIENT_DATA, PATIENT, *paginated(32))
 async def list_categories(call: Call) -> Page[ListedCategory]:
     """Lists the current epochs of an owner's category keys, by category and author."""
-    owner, limit, after = (call.arguments[name] for name in ("owner", "limit", "after"))
+    owner = call.arguments["owner"]
     author = await only_author(call, owner)
-    start = (after[:16], after[16:]) if after else None
-    scan_max = RECORDS_SCAN_MAX if author else limit + 1
-    rows = await read_state(call, lambda it: queries.categories_of(it, owner, scan_max, start))
-    items = [ListedCategory(owner, *row) for row in rows if author in {None, row[1]}]
-    return to_page(items, limit, lambda item: (item.category + item.author).hex())
+    return await read_page(
+        call,
+        lambda state, *page: CATEGORY.page(state, owner, *page),
+        lambda key, entry: ListedCategory(owner, key[:16], key[16:], entry),
+        (lambda row: row[0][16:] == author) if author else None,
+    )
 
 
 @ROUTES.get(

@@ -67,8 +67,8 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The most state entries that one request scans to list records by category or author. At this
-limit, the page ends early."""
+"""The most state entries that one request scans for a list that is filtered by category or author.
+At this limit, the page ends early."""
 INLINE_BYTES_MAX: Final = 4_096
 """The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256

@@ -14,10 +14,12 @@ from client.models.paging import GoodsPage, Page
 from ledger.state import StateReader
 from ledger.supply.queries.items import product
 from node.api.server.calls import Call
+from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.problems import not_found
 from storage.protocols import StateSnapshot
 
 T = TypeVar("T")
+Row = TypeVar("Row", bound=tuple[Any, ...])
 _GTIN: Final = re.compile(rb"01/([0-9]{14})")
 PageQuery = Callable[[StateSnapshot, int, bytes], Sequence[tuple[Any, ...]]]
 """A function of (state, limit, after) that reads one page of a list. It returns up to `limit` rows
@@ -64,10 +66,32 @@ def to_page(items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) ->
     return Page(tuple(items[:limit]), cursor(items[limit - 1]) if len(items) > limit else None)
 
 
-async def read_page(call: Call, query: PageQuery, item: Callable[..., T]) -> Page[T]:
+def scan_page(
+    query: Callable[[int], Sequence[Row]], limit: int, keep: Callable[[Row], bool] | None
+) -> Page[Row]:
+    """Returns a page of up to `limit` rows that pass the filter `keep`. `query` returns the given
+    number of rows, each starting with its cursor.
+
+    A filtered scan stops after `RECORDS_SCAN_MAX` rows. The page may then be short or empty, and
+    its cursor continues the scan.
+    """
+    scan_max = limit + 1 if keep is None else RECORDS_SCAN_MAX
+    rows = query(scan_max)
+    page = to_page(list(filter(keep, rows)), limit, lambda row: row[0].hex())
+    stopped_at = rows[-1][0].hex() if len(rows) == scan_max else None
+    return Page(page.items, page.next or stopped_at)
+
+
+async def read_page(
+    call: Call,
+    query: PageQuery,
+    item: Callable[..., T],
+    keep: Callable[[tuple[Any, ...]], bool] | None = None,
+) -> Page[T]:
     """Runs `query` with the request's cursor (`after`) and page size (`limit`), and returns a page
-    of its rows, each converted by `item`."""
+    of the rows that pass the filter `keep`, each converted by `item`."""
     limit, after = call.arguments["limit"], call.arguments["after"]
-    rows = await read_state(call, lambda state: query(state, limit + 1, after))
-    page = to_page(rows, limit, lambda row: row[0].hex())
+    page = await read_state(
+        call, lambda state: scan_page(lambda count: query(state, count, after), limit, keep)
+    )
     return Page(tuple(item(*row) for row in page.items), page.next)

@@ -4,6 +4,7 @@ import re
 from contextlib import AsyncExitStack
 from hashlib import sha256
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,9 +13,10 @@ from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilde
 from client.crypto.content import HEADER_BYTES
 from client.models.patients import RecordPreview
 from client.wallets.wallet import Wallet, card, card_code, new_wallet, recipient
+from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
-from node.api.routes import records as record_routes
+from node.api.server import paging
 from node.api.server.limits import EVENT_STREAMS_MAX, INLINE_BYTES_MAX
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import HOSPITAL_B, enrolled_at_b, granted, listening, with_a_record
@@ -106,7 +108,7 @@ async def test_small_contents_are_inline_until_erased(node: Node) -> None:
 async def test_proxy_for_one_category_lists_only_that_category(
     node: Node, monkeypatch: pytest.MonkeyPatch, scanned: int
 ) -> None:
-    monkeypatch.setattr(record_routes, "RECORDS_SCAN_MAX", scanned)
+    monkeypatch.setattr(paging, "RECORDS_SCAN_MAX", scanned)
     owner, _ = await with_a_record(node)
     (other,) = await listed(node, "categories")
     builder = node.transactions.builder(node.cast.service)
@@ -120,6 +122,29 @@ async def test_proxy_for_one_category_lists_only_that_category(
     for name in ("records", "releases"):
         for beyond in ("", f"?category={other['category']}"):
             assert (await node.get(f"/v1/patients/{owner}/{name}{beyond}", proxy)).status == 404
+
+
+@pytest.mark.parametrize("name", ["records", "categories", "careplans"])
+async def test_list_by_author_continues_where_the_scan_stopped(
+    node: Node, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    await with_a_record(node)
+    patient = node.cast.patient
+    for _ in range(3):
+        builder = node.transactions.builder(node.cast.service)
+        builder.put(b"{}", builder.open_category(patient.principal, (recipient(patient),)))
+        await commit(node, builder)
+        builder = node.transactions.builder(node.cast.clinician)
+        builder.propose_plan(patient.principal, b"1" * 32)
+        await commit(node, builder)
+    whole = await listed(node, name)
+    assert len(whole) >= 3
+    monkeypatch.setattr(paging, "RECORDS_SCAN_MAX", 1)
+    for member, expected in (("hospital-a", whole), ("hospital-b", [])):
+        only_author = AsyncMock(return_value=organization_owner(member))
+        for module in ("records", "patients"):
+            monkeypatch.setattr(f"node.api.routes.{module}.only_author", only_author)
+        assert await listed(node, name) == expected
 
 
 async def test_only_the_proxy_can_list_their_appointments(node: Node) -> None:
