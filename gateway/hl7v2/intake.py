@@ -255,7 +255,8 @@ class _Filing:
     def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
         """Returns (known, other, records). `known` is the stored patient whom the message names,
         and `other` is a patient to merge into `known`. Either can be None. `records` maps the
-        temporary URN of each resource that is already stored to its record id."""
+        placeholder by which the converted resources refer to each other to the record id, for
+        those that are already stored."""
         person, gateway = self._person, self._gateway
         known = identity.find_patient(gateway, person.numbers, person.patient)
         other = identity.find_patient(gateway, person.prior, person.patient)

@@ -26,7 +26,7 @@ from storage.errors import (
 )
 
 WHOLE_BYTES_MAX: Final = 64 << 20
-"""The most ciphertext that one read decrypts in memory. Records beyond that raise `TooLarge`."""
+"""The size of the largest record that is decrypted in memory. A larger one raises `TooLarge`."""
 
 
 @dataclass(frozen=True, slots=True)

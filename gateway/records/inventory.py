@@ -91,7 +91,8 @@ class Inventory:
             self._owners.pop(owner, None)
 
     async def run(self) -> None:
-        """Marks the cached records that each new block changes for a recheck, until canceled."""
+        """Follows the chain until canceled, and notes which of the cached patients' records each
+        block changes, so that the next search checks again whether those are indexed."""
         async for height in self._backend.heights(tip_height(self._backend)):
             if not self._owners or height <= self._height:
                 continue

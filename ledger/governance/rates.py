@@ -40,6 +40,6 @@ class Rate(NamedTuple):
 KEY_CHANGES: Final = Rate("consensus-key", 4, "node.too_many_key_changes")
 """The rate limit on validator key changes, each of which makes every later receipt larger."""
 PROPOSALS: Final = Rate("proposal", 100, "proposal.too_many")
-"""The rate limit on new proposals, each of which needs the attention of all administrators."""
+"""How many proposals a member may open in 30 days. Each takes the time of all administrators."""
 RATES: Final = (KEY_CHANGES, PROPOSALS)
 """All rate limits. A restore resets the member's counts, as stolen keys may have used them up."""

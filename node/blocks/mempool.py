@@ -305,8 +305,8 @@ class Mempool:
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
-        """Yields the first queued transaction of each sender, if it became eligible for a block by
-        the time `received_s`. Yields at most `count_max` for each member."""
+        """Yields the first queued transaction of each sender, unless its `Entry.received_s` is
+        later than `received_s`. Yields at most `count_max` for each member."""
         if self._oldest_s <= received_s:
             for member in self._members.values():
                 yield from islice(member.oldest_per_sender(received_s), count_max)

@@ -573,7 +573,7 @@ class Replication:
         workers: Workers,
     ) -> None:
         """Fetches from `member` the rest of an attachment whose `first` part has arrived. `asked`
-        says, by hash, why each attachment was requested."""
+        covers the whole request, and says by hash whose quota each attachment uses."""
         reason = asked[digest]
         # A download reserves the size that the peer claims, so a wrong size is charged to the peer.
         is_agreed = reason.account == NOBODY or first.size == self._declared_size(digest)

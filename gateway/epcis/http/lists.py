@@ -129,7 +129,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
     """Returns the canonical name of the value that the URL path names under the top-level resource
-    `top`, such as `shipping` in `/bizSteps/shipping`."""
+    `top`. In `/bizSteps/shipping`, `top` is `bizSteps` and the value is `shipping`."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_identifiers:

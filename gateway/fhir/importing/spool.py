@@ -315,8 +315,8 @@ class Spool:
         return [each for each in rows if each.name in found]
 
     def of_owner(self, owner: str) -> Iterator[Row]:
-        """Yields the unsent resources of `owner`, marking each as `queued`. A resource is yielded
-        again and again until the caller gives it another import state."""
+        """Yields the unsent resources of `owner`, marking each as `queued`. The loop's body must
+        `move` each resource to a later state, or the next iteration yields it again."""
         select = f"{_ROWS} WHERE state IN ('new', 'queued') AND owner = ? LIMIT 1"
         while found := self.run(select, owner):
             self.move(found[0][0], "new", "queued")

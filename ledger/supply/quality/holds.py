@@ -94,8 +94,8 @@ def next_event(state: EntryReader) -> EventNumber:
 def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> None:
     """Puts an item on quality hold after a temperature excursion or a measurement gap.
 
-    The entry for an earlier excursion is replaced only if the manufacturer released the item for
-    use, so a decision to destroy it is final.
+    An excursion's entry also stores the manufacturer's decision to release or destroy the item. It
+    is replaced only after a release, so that a new excursion cannot undo a decision to destroy.
     """
     known = EXCURSION.get(state, item)
     if known is None or known.disposal == "release":
