@@ -13,15 +13,15 @@ pass, and they raise the first `Violation`.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
-from functools import lru_cache, partial
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import pairwise, permutations
 from types import TracebackType
 from typing import Final, Literal
 
 from chain.genesis import Parameters
-from consensus.messages import PACKET, Packet, ViewChange
+from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
 from node.metrics import Metrics
 from node.operator.errors import OperatorError, UpgradeRequired
@@ -42,11 +42,11 @@ from simulator.runtime.loop import Stuck
 from simulator.runtime.machine import Machine, NodeProcess, OldVotes
 from simulator.runtime.network import Frame, NetworkConditions
 from simulator.runtime.power_loss import PowerCut
+from simulator.runtime.shared_results import shared_results
 from simulator.runtime.signatures import keyed_hashes
 from simulator.runtime.trace import Event, EventKind
 from storage.errors import StoreProblem
 
-_PACKETS_MAX: Final = 8_192
 SAMPLE_S: Final = 1.0
 """The virtual seconds between the periodic checks of invariants (`Observer.sampled`)."""
 WAIT_S: Final = 120.0
@@ -85,7 +85,7 @@ class Simulation(Cluster):
         assert not unknown, f"no such member: {sorted(unknown)}"
         self._closing = ExitStack()
         self._closing.enter_context(keyed_hashes(wanted=not real_signatures))
-        self._closing.enter_context(_packets_decoded_once())
+        self._closing.enter_context(shared_results())
         super().__init__(
             n, seed, parameters=parameters, first=first, standbys=standbys, keep_trace=keep_trace
         )
@@ -555,7 +555,7 @@ class Simulation(Cluster):
             observer.penalized(self.machines[by], member, reason)
 
     def close(self) -> None:
-        """Stops all nodes and restores the real signature and packet decoding functions."""
+        """Stops all nodes and restores the functions that the simulation replaced."""
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False
@@ -586,21 +586,3 @@ def _causes(failure: BaseException) -> list[BaseException]:
     if isinstance(failure, BaseExceptionGroup):
         return [cause for each in failure.exceptions for cause in _causes(each)]
     return [failure]
-
-
-@contextmanager
-def _packets_decoded_once() -> Iterator[None]:
-    """Caches decoded consensus packets inside the `with` block, so that all nodes share the work.
-
-    This is safe because packets are immutable. Errors are not cached.
-    """
-    attributes = vars(PACKET)
-    before = attributes.get("decode")
-    attributes["decode"] = lru_cache(maxsize=_PACKETS_MAX)(PACKET.decode)
-    try:
-        yield
-    finally:
-        if before is None:
-            del attributes["decode"]
-        else:
-            attributes["decode"] = before
