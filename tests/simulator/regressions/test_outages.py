@@ -18,10 +18,18 @@ from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
 HOUR_MS = 3_600_000
-PERIODIC_TASKS_S = 130
-"""Longer than the interval of any periodic task."""
+PERIOD_S = 10
+PERIODIC_TASKS_S = 2.5 * PERIOD_S
+"""Long enough for two runs of each periodic task, and for silent connections to time out."""
 SMALL, LARGE = 2_000, 300_000
 """Attachment sizes that are sent inline and uploaded in advance, respectively."""
+
+
+@pytest.fixture(autouse=True)
+def short_periods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets attachments and transactions expire sooner than after the usual minute."""
+    monkeypatch.setattr("node.member.ATTACHMENT_SWEEP_S", PERIOD_S)
+    monkeypatch.setattr("node.member.KEPT_S_MIN", PERIOD_S)
 
 
 def partition(simulation: ScriptedSimulation) -> None:
