@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable
@@ -215,7 +216,7 @@ def test_simulator_error_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_run_that_never_ends_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def hang(seed: int, **_: object) -> Outcome:
         while True:
-            pass
+            signal.pause()
 
     monkeypatch.setattr(campaign, "run_seed", hang)
     monkeypatch.setattr("simulator.run.SEED_S_MAX", 1)

@@ -88,7 +88,8 @@ def test_loads_nothing_in_a_project_that_does_not_use_it(pytester: pytest.Pytest
             assert not [name for name in sys.modules if name.endswith(".simulation")]
         """,
     )
-    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+    # Without rewritten assertions, pytest does not recompile every plugin that it finds.
+    pytester.runpytest_subprocess("--assert=plain").assert_outcomes(passed=1)
 
 
 def test_violation_fails_the_test_and_prints_how_to_reproduce_it(

@@ -147,12 +147,12 @@ def test_r33_long_backlog_causes_no_view_change(perturbation: Perturbation) -> N
         begun_s = simulation.now_s
         while any(submission.state == "pending" for submission in submissions):
             simulation.advance(1)
+            assert not any(map(simulation.requested_view, simulation.roles))
         timeout_s = parameters.censorship_ms / 1_000
         assert simulation.now_s - begun_s > 2 * timeout_s
         assert {submission.state for submission in submissions} == {"acknowledged"}
         heights = range(begun, simulation.height(first) + 1)
         assert {simulation.certificate(first, height).view for height in heights} == {0}
-        assert not any(map(simulation.requested_view, simulation.roles))
 
 
 @switches.cases(
