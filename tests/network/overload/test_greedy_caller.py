@@ -40,8 +40,8 @@ SHARES = {
 """The minimum usage of each shared table while the greedy caller is active."""
 SMALLER_TABLES = """
 import node.api.auth.assertions, node.api.auth.tokens, node.api.server.calls
-node.api.auth.tokens.TOKENS_MAX = node.api.server.calls.TOKENS_MAX = 1_024
-node.api.auth.assertions.JTI_MAX = 8_192
+node.api.auth.tokens.TOKENS_MAX = node.api.server.calls.TOKENS_MAX = 256
+node.api.auth.assertions.JTI_MAX = 2_048
 """
 """Only a campaign takes the time for the 32,768 sign-ins that fill the real tables."""
 LOWER_LIMITS = f"""
