@@ -167,9 +167,10 @@ def open_port(host: str, port: int) -> sockets.socket:
     if hasattr(sockets, "TCP_USER_TIMEOUT"):
         # Connections inherit this option, which drops a client that stops reading a response.
         socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_USER_TIMEOUT, round(1_000 * CHUNK_S_MAX))
-    if hasattr(sockets, "TCP_NOTSENT_LOWAT"):
-        # Otherwise the node produces megabytes for each such client, and the kernel keeps them.
-        socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        # Without this limit, the node produces megabytes of output for each such client. Some
+        # builds of Python lack the option's name, so its number on Linux is the default.
+        option = getattr(sockets, "TCP_NOTSENT_LOWAT", 25)
+        socket.setsockopt(sockets.IPPROTO_TCP, option, UNSENT_BYTES_MAX)
     return socket
 
 
