@@ -99,7 +99,7 @@ def restore_after(effects: int, name: str, restore: OldVotes | None) -> bool:
         _commit(simulation, 1)
         machine = simulation.machines[name]
         simulation.back_up(name)
-        simulation.drop(lambda _, packet: isinstance(getattr(packet, "message", None), Commit))
+        simulation.drop(lambda _, it: it is not None and isinstance(it.signed.message, Commit))
         simulation.crash_after(name, effects)
         simulation.submit("a")
         simulation.advance(0.2)

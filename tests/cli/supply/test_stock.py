@@ -51,7 +51,7 @@ def test_a_hospital_counts_its_stock_and_offers_it(
             (LOT, "89", "unpack"),
             (LOT, "95 KGM", "counted in packs"),
             (LOT, "-1", "-1"),
-            (names.lot(pack[3:17], "L1"), "0", "without serial numbers"),
+            (names.lot(pack[3:17], "L1"), "0", "have serial numbers"),
         ):
             assert cause in cli.run("supply", "count", subject, counted, *own).err
         assert "more of" in cli.run("supply", "count", LOT, 1, *other).err

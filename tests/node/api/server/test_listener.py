@@ -1,6 +1,7 @@
 """The HTTP listener: loopback or TLS, connection limits, and malformed or slow input."""
 
 import asyncio
+import inspect
 import socket
 import ssl
 from collections.abc import AsyncIterator
@@ -12,7 +13,7 @@ import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from node.api.server import dispatch, listener
+from node.api.server import connection_limits, dispatch, listener
 from node.api.server.app import make_app
 from node.api.server.limits import UNSENT_BYTES_MAX
 from node.api.server.listener import Runner, TlsFiles, serve
@@ -21,7 +22,7 @@ from tests.node.api.conftest import Node, open_port
 from tests.node.api.helpers import PROXY_HEADER
 from tests.node.api.solo import Clock, Consortium, Solo
 from tests.support.certificates import certificate_for
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, async_until
 
 
 @pytest.fixture
@@ -222,6 +223,30 @@ async def test_connections_with_an_unfinished_handshake_are_closed_for_new_ones(
             assert response.status == 200
         for _, each in silent:
             each.close()
+
+
+async def test_other_tasks_run_between_a_few_handshakes(
+    solo: Solo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files = certificate_for(tmp_path, "127.0.0.1")
+    app = make_app(solo, development=False, clock=solo.clock)
+    loop, wake, turns = asyncio.get_running_loop(), connection_limits._wake, [0]
+
+    def counting(turn: asyncio.Future[None]) -> None:
+        if inspect.stack(0)[1].function == "_next_handshakes":
+            turns[-1] += 1
+            loop.call_soon(turns.append, 0)
+        wake(turn)
+
+    monkeypatch.setattr(connection_limits, "_wake", counting)
+    async with open_port(app, files) as runner:
+        writers = [(await connect(runner))[1] for _ in range(8)]
+        for each in writers:
+            each.write(b"\x16")  # The first byte of a handshake.
+        await async_until(lambda: sum(turns) == len(writers))
+        for each in writers:
+            each.close()
+    assert max(turns) == 2
 
 
 async def test_slow_body_does_not_block_other_clients(solo: Solo) -> None:
