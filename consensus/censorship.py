@@ -1,11 +1,11 @@
 """Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
-The node reports committed blocks and each sender's oldest valid pending transaction. A block
-*skips* such a transaction if it leaves the transaction out and either has room for it, gives
-another member far more space, or includes one from the same member that has no higher priority and
+The node reports committed blocks and each sender's oldest valid pending transaction in each lane. A
+block *skips* such a transaction if it leaves the transaction out and either has room for it, gives
+another member far more weight, or includes one from the same member that has no higher priority and
 arrived at least `censorship_ms` (a network parameter) later. Smaller delays prove nothing, because
-transactions reach nodes in different orders. The primary is suspected once two blocks have skipped
-a transaction and `censorship_ms` has passed since the first of them. A backlog alone is not
+transactions reach nodes in different orders. The primary is suspected once two of its blocks have
+skipped a transaction and `censorship_ms` has passed since the first of them. A backlog alone is not
 censorship.
 """
 
@@ -56,7 +56,7 @@ class _Watched:
     primary: str = ""
     skips: int = 0
     blocks: int = 0
-    """The number of blocks from the current primary that have left out this transaction."""
+    """The number of blocks from the current primary that have skipped this transaction."""
     passed_at: float = 0.0
     voted: set[str] = field(default_factory=set)
 
@@ -72,7 +72,7 @@ class CensorshipWatch:
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
-        """Starts monitoring `transaction`, its sender's oldest pending one, for censorship."""
+        """Starts monitoring `transaction`, its sender's oldest in its lane, for censorship."""
         if (
             transaction.id not in self._watched
             and self._counts[transaction.member] < WATCHED_MEMBER_MAX
@@ -88,7 +88,7 @@ class CensorshipWatch:
         self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
-        """Notes each transaction that is monitored for censorship and that `block` left out."""
+        """Notes each transaction that is monitored for censorship and that `block` skipped."""
         if not self._watched:
             return
         for transaction_id in block.transaction_ids:
@@ -111,8 +111,8 @@ class CensorshipWatch:
 
     @property
     def has_skipped(self) -> bool:
-        """Whether several blocks have left out the same transaction, and it is still pending. A
-        single omission does not count, because it is normal on a busy network."""
+        """Whether several blocks have skipped the same transaction, and it is still pending. A
+        single skip does not count, because it is normal on a busy network."""
         return any(each.skips >= PASSED_OVER_BLOCKS for each in self._passed.values())
 
     def suspect(self, now: float) -> str | None:

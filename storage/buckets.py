@@ -39,8 +39,9 @@ from storage.protocols import KeyValueReader
 RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
 ENTRIES_PER_CHANGE: Final = 32
-"""Each block writes part of the next bucket file: at most this many state entries for each of its
-state changes. This bounds the cost of a block, and a larger state takes more blocks to rewrite."""
+"""Each block writes part of the next bucket file: about this many state entries at most for each
+of its state changes, so a larger state takes more blocks to rewrite. If the journal has grown too
+long, however, one block writes the rest of the file."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
 """Once a bucket's changes in memory exceed this size, those that a later change to the same state

@@ -185,7 +185,7 @@ class VoteStore:
         return self.condition != "ok"
 
     def distrust(self) -> None:
-        """Durably marks the vote record as untrusted, as it lacks a vote that this node signed."""
+        """Durably marks the vote record as untrusted: it lacks a vote made with this node's key."""
         self._give_up("contradicted")
 
     def forget(self) -> None:

@@ -66,7 +66,7 @@ class ContentHeader(Record, frozen=True):
 
 
 class SealedContent(Record, frozen=True):
-    """An encrypted attachment and the hashes by which the chain verifies and refers to it."""
+    """An encrypted attachment and the hashes that represent it on the chain."""
 
     attachment: bytes
     hash: bytes

@@ -169,8 +169,8 @@ class KeyResealer:
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
         """Returns whether the category keys named in `current` must still be rotated after
-        `patient` got a new encryption key. That is so until one of them is granted to the
-        patient."""
+        `patient` got a new encryption key. That is so until one of them is granted to the patient
+        after that change."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(

@@ -125,8 +125,8 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores category keys that encrypt new records. The first key stored for an owner
-        determines which category the vault treats as that owner's general category."""
+        """Stores category keys that encrypt new records. The vault takes an owner's general
+        category from the first key that was passed here and can belong to that category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name

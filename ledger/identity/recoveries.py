@@ -71,9 +71,9 @@ def _update(request: Request, patient: bytes, **fields: object) -> None:
 
 
 def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None) -> None:
-    """Stores a category key that its author has sealed to the patient's new encryption key. Unlike
-    other key grants, this needs no logged access. If the sender acts as a former member's
-    successor, `predecessor` is that member's owner id."""
+    """Stores a category key that its author has sealed to the patient's new encryption key. This
+    needs no logged access. If the sender acts as a former member's successor, `predecessor` is that
+    member's owner id."""
     author = predecessor or request.author
     patient = action.patient
     check_open(request.state, patient, (action.category,), "category")

@@ -38,8 +38,8 @@ def rekeyings(state: EntryReader) -> RekeyingsEntry:
 
 def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms: int) -> bool:
     """Rejects the replacement of a member's encryption key if the current key is under an hour old,
-    unless it was set by an administrator other than `administrator`. Returns True if that exception
-    applied, and False if the key is old enough."""
+    unless an administrator other than `administrator` set it, and did not use this exception to do
+    so. Returns True if the exception applied, and False if the key is old enough."""
     last = rekeyings(state).of(member)
     if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
         return False
@@ -83,9 +83,12 @@ def install_key(
     overlap_ms: int,
     chosen_by: bytes | None = None,
 ) -> None:
-    """Makes `key`, chosen by the administrator `chosen_by`, the member's encryption key. All
-    category keys are retired, as they may be sealed to the old key. They are retired again after
-    `overlap_ms`, as pending transactions can add more."""
+    """Makes `key` the member's encryption key. All category keys are retired, as they may be sealed
+    to the old key. They are retired again after `overlap_ms`, as pending transactions can add more.
+
+    `chosen_by` is the administrator whose choice another one may correct within the hour, or None
+    if no one may.
+    """
     state, entry = request.state, ORGANIZATION.get(request.state, member)
     assert entry is not None, "the organization is missing from the state"
     numbered = OrganizationKeyEntry(count_keys(state, entry) + 1, chosen_by)
