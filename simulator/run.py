@@ -307,7 +307,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
-    It can expire if a block from a primary whose clock was set ahead moves the block time forward.
+    It can expire if a block from a time when the validators' clocks were set ahead commits first.
     """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS

@@ -30,7 +30,7 @@ _RELATIVE_IMPORT: Final = re.compile(
 _DOCUMENTATION: Final = re.compile(
     rb"(?ims)^ */\*\*(?:(?!\*/|copyright|license).)*\*/\n|^ *//(?:(?!copyright|license)[^\n])*\n"
 )
-"""Matches the whole-line JavaScript comments to strip: all except legal notices."""
+"""Matches `/** */` and `//` comments on lines of their own, except for legal notices."""
 
 
 def import_map() -> str:

@@ -4,7 +4,7 @@ Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). There are four me
 runs two machines, the twins. Each of seven rounds picks a leader and splits the five machines into
 one or two groups. A primary changes only with the view, so a round drops all other nodes' proposals
 until view changes make its leader the primary. A node has only one connection per member, so nodes
-that can reach both twins alternate between them. To run the first 1,000 schedules:
+in a group with both twins are divided between them. To run the first 1,000 schedules:
 
     python -m simulator.faults.twins 1..1000
 """
@@ -39,8 +39,8 @@ _STRIDE: Final = 2_654_435_769_443
 """The multiplier that spreads consecutive scenario numbers over all possible sequences of primaries
 and partitions. It is coprime to the number of sequences, so none is repeated."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
-"""The possible durations of each partition in a twins scenario. The shortest is less than one round
-of votes, and the longest lets every validator take a turn as primary."""
+"""The possible durations of each partition in a twins scenario. The shortest is too brief to commit
+a block, and the longest lets every validator take a turn as primary."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(

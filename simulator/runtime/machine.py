@@ -52,7 +52,8 @@ OldVotes = Literal["kept", "slots", "image", "forgotten"]
 """How much of the vote record is rolled back when a backup is restored.
 
 - `kept`: nothing.
-- `slots`: everything except the high-water mark, from which the node can detect the rollback.
+- `slots`: everything except the high-water mark, which lets the node detect the rollback. If the
+  mark is no newer than the backup, this is the same as `image`.
 - `image`: everything. The node cannot detect this, and so counts as Byzantine.
 - `forgotten`: everything, but the operator runs `medlock votes forget`, so the node stays honest.
 """

@@ -324,7 +324,7 @@ def stock_list() -> Figure:
 
 async def patient_search(path: Path, scale: float, progress: Progress) -> list[Figure]:
     """Measures a FHIR search for one patient's records, on a separate test network in `path`.
-    `scale` multiplies the numbers of records and searches."""
+    `scale` multiplies the larger patient's number of records, and the number of searches."""
     few, many = PATIENT_RECORDS[0], max(PATIENT_RECORDS[0], int(PATIENT_RECORDS[1] * scale))
     progress(f"measuring a search by patient at {few:,} and {many:,} records")
     short, long = await search_cpu_ms(path, (few, many), max(10, int(60 * scale)))

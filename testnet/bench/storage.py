@@ -1,4 +1,4 @@
-"""Measures the bytes per record on nodes that store all attachments or only their own."""
+"""Measures the bytes per record on nodes that do and do not copy other members' patient records."""
 
 import asyncio
 import os
@@ -57,7 +57,8 @@ async def _bytes_per_search(testnet: Testnet, member: str) -> float:
 
 
 async def keep_own(testnet: Testnet, name: str) -> None:
-    """Makes a node an observer that, from its next start, stores only its own attachments."""
+    """Removes a node from the validator set, and configures it so that, from its next start, it
+    fetches other members' patient records only when they are read."""
     genesis = load_genesis(testnet.genesis)
     network = Network(genesis.chain_id, genesis.hash)
     others = [each.id for each in genesis.members if each.id != name]
