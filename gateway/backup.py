@@ -47,8 +47,8 @@ _PUBLIC_FILES: Final = (
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
-    decrypts the key files, and `entries` has the (key, value) pairs of each of the gateway's
-    encrypted database maps, by map name."""
+    decrypts the key files, and `entries` has the (key, value) pairs of the gateway's staff names,
+    named queries and subscriptions, by the name of the database map that stores them."""
 
     time_ms: int
     files: dict[str, bytes]

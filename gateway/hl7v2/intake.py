@@ -344,8 +344,9 @@ class _Filing:
         return {it for each in found if each for it in _results(each.resource)}
 
     def _omitted_results(self) -> dict[str, bytes]:
-        """Finds the stored Observations of the reports that this message cancels or makes
-        confidential. Returns those that are not in the message, as record ids by FHIR reference."""
+        """Finds the stored Observations of this message's canceled or confidential reports,
+        including reports that were already confidential. Returns the Observations that are not in
+        the message, as record ids by FHIR reference."""
         canceled = [it for it in self._conversion.resources if _is_canceled(it.changes)]
         results = self._stored_results(self._restricted_reports() + canceled)
         taken = {each.record for each in self._stored.values()}

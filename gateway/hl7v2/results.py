@@ -135,7 +135,7 @@ def add_observations(
     builder: Builder, group: Message, parent: str, shared: Element, **options: Any
 ) -> None:
     """Adds to `builder` the observation segments (OBX) in `group` that are not part of a report, as
-    Observations or, for files, DocumentReferences. `parent` is the identifier value of the visit,
+    Observations or, for files, DocumentReferences. `parent` is a string that identifies the visit,
     vaccination or order that they belong to, if any. Every Observation gets the `shared` elements.
     """
     for each in _results(group):
@@ -282,8 +282,8 @@ def _document_number(txa: Segment, position: int) -> tuple[str, str]:
 
 
 class _Files:
-    """Collects the files embedded in one report or document. `owner` is the value of its FHIR
-    identifier. Each file becomes a Binary, and a FHIR Attachment element that links to it."""
+    """Collects the files embedded in one report or document. `owner` is the string from which its
+    FHIR identifier is derived. Each file becomes a Binary, and an Attachment that links to it."""
 
     def __init__(self, builder: Builder, owner: str) -> None:
         self.binaries: dict[str, Element] = {}

@@ -28,8 +28,8 @@ FEW_EVENTS: Final = 1_000
 PERIOD_EVENTS_MAX: Final = 100_000
 """A search may start from the events in its time range if there are fewer than this."""
 MERGED_TERMS_MAX: Final = 16
-"""A query condition with up to this many values runs as one SQL query per value. With more, it runs
-as a single query whose results must be sorted."""
+"""When a search scans the index in chain order, its condition with the fewest values runs as one
+SQL query per value, up to this many. With more, it runs as one query whose results are sorted."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
