@@ -81,7 +81,8 @@ class Backend(Protocol):
         """Admits a signed transaction with its inline `attachments`, and returns its ID.
 
         Raises `InvalidMessage` if it is malformed, badly signed or expired, `Rejected` if the
-        ledger would reject it now, or `Busy` if the node has no room. Resubmitting is not an error.
+        ledger would reject it now, or `Busy` if it should be sent again later, for example because
+        the mempool is full or the node is stopping. Resubmitting is not an error.
         """
 
     async def submit_many(

@@ -261,9 +261,9 @@ class Survivor:
     def _seal(
         self, header: Header, so_far: Certificate, parent: _Parent, keys: Sequence[SigningKey]
     ) -> Certificate:
-        """Signs the `header` of the block that a recovery statement adds after `parent`, with this
-        node's current key among `keys`. Returns a certificate with that signature and those in
-        `so_far`."""
+        """Signs the `header` of a block that a recovery statement adds or adopts after `parent`,
+        with this node's current key among `keys`. Returns a certificate with that signature and
+        those in `so_far`."""
         key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"

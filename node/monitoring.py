@@ -57,7 +57,8 @@ def monitor(
     backend: Backend, directory: Directory, config: NodeConfig, api: Runner
 ) -> list[Coroutine[Any, Any, None]]:
     """Registers process and disk metrics, and adds the metrics port, if any, to the HTTP server
-    `api`. Returns coroutines that serve the port. Raises `OperatorError` for a bad token file."""
+    `api`. Returns coroutines that serve the port. Raises `OperatorError` if the token file is
+    unusable or the port cannot be opened."""
     ProcessCollector(registry=backend.registry)
     backend.registry.register(MachineCollector(directory, config, api))
     if config.metrics_listen is None:

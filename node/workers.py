@@ -24,7 +24,8 @@ CHOSEN: Final = ContextVar[Workers]("workers")
 
 @contextmanager
 def using(workers: Workers) -> Iterator[None]:
-    """Makes the current task, and any tasks that it starts, run blocking calls in `workers`."""
+    """Makes `Backend.in_thread`, which runs the API's blocking calls, use `workers` in the current
+    task and any tasks that it starts."""
     token = CHOSEN.set(workers)
     try:
         yield

@@ -439,9 +439,9 @@ class Engine:
         return self._deliver(item, is_known=is_known)
 
     async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
-        """Returns whether the current validators signed the certificate `proof`. If not, the peer
-        that supplied it (`author`) may be penalized. With `inline`, the check runs in the event
-        loop instead of a worker thread."""
+        """Returns whether the current validators signed the certificate `proof`. If not, `author`,
+        the signer of the message that contained it, may be penalized. With `inline`, the check runs
+        in the event loop instead of a worker thread."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
             if inline:

@@ -305,8 +305,8 @@ class Mempool:
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
-        """Yields the first queued transaction of each sender, unless its `Entry.received_s` is
-        later than `received_s`. Yields at most `count_max` for each member."""
+        """Yields each sender's oldest transaction in each lane, if it has been eligible for a block
+        since the time `received_s` or earlier. Yields at most `count_max` for each member."""
         if self._oldest_s <= received_s:
             for member in self._members.values():
                 yield from islice(member.oldest_per_sender(received_s), count_max)
@@ -459,7 +459,7 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """Notes that another node has obtained these attachments. Returns whether a transaction
+        """Notes that this node or a peer now has these attachments. Returns whether a transaction
         that was waiting for replication may now be ready for a block."""
         is_awaited = False
         if self._unready:

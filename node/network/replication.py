@@ -79,8 +79,9 @@ ROUND_S_MAX: Final = 30.0
 
 
 class _Reason(NamedTuple):
-    """Why an attachment is fetched: a transaction of the member `owner` needs it. `account` is the
-    quota account to charge, and `size` is the size that a peer stated in its offer, if any."""
+    """Why an attachment is fetched. `owner` is the member that offered it or whose transaction
+    needs it, or a placeholder if a vote, a committed block or a client's read needs it. `account`
+    is the quota account to charge, and `size` is the size stated in a peer's offer, if any."""
 
     owner: str
     account: bytes

@@ -60,7 +60,7 @@ class Sync:
         validators: Callable[[], Collection[str]],
     ) -> None:
         """Of the two thread pools, `workers` decodes fetched blocks, and `serving` reads blocks for
-        peers. `deliver` passes a fetched block to the engine, `height` returns the height being
+        peers. `deliver` passes fetched blocks to the engine, `height` returns the height being
         decided, and `candidate` looks up an undecided block by hash."""
         self._mesh = mesh
         self._store = store

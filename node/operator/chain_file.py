@@ -249,7 +249,8 @@ def execute_export(
     parent: Path | None = None,
 ) -> VerifiedChain:
     """Verifies a chain export by executing its blocks from `genesis` in a temporary store in the
-    directory `parent`. The chain must contain `checkpoint` and the `trusted` (height, hash)."""
+    directory `parent`. The chain must contain the `trusted` (height, hash) and must not contradict
+    `checkpoint`, which may be later than the export's last block."""
     reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)

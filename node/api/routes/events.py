@@ -171,7 +171,7 @@ async def _start(call: Call) -> Position:
         raise Problem(
             409,
             "events.ahead",
-            "this node has not reached the block in Last-Event-ID",
+            "this node has not reached the block in Last-Event-ID or in the parameter `after`",
             field="header.last-event-id",
             fix="retry when the node has caught up, or use another node",
         )

@@ -17,7 +17,7 @@ ANONYMOUS_REQUESTS_FREE: Final = 3
 """How many requests without a token a connection can send in a burst before its responses are
 delayed. A client that connects often gets only one."""
 ANONYMOUS_REQUESTS_S: Final = 500
-"""The rate limit for all anonymous clients together, in responses per second."""
+"""How many delayed responses are released per second, to all anonymous clients together."""
 HANDSHAKE_S_MAX: Final = 10.0
 """The time allowed from accepting a socket until its TLS handshake is complete."""
 IDLE_S_MAX: Final = 30.0
