@@ -57,8 +57,8 @@ class Job:
     is_complete: bool = False
     failure: FhirProblem | None = None
     registered: set[bytes] = field(default_factory=set)
-    """The organization's own patients, if the request is `Group/registered/$export`. They are
-    included even without consent."""
+    """The organization's own patients, if the request is `Patient/$export` or
+    `Group/registered/$export`. They are included even without consent."""
     patients: dict[bytes, bytes] = field(default_factory=dict)
     """Maps each pseudonym to the record ID of the Patient that represents it in the export."""
     files: dict[str, File] = field(default_factory=dict)

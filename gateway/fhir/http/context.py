@@ -198,7 +198,7 @@ class RequestContext:
 
     @property
     def source(self) -> str:
-        """The URI of the caller, which is stored as `meta.source` in the resources they write."""
+        """The URI of this organization, which responses show as `meta.source` of a write."""
         return source_of(self.gateway.submitter.member, self.requester.principal)
 
     @property
@@ -253,9 +253,10 @@ class RequestContext:
         return await self.gateway.reader.versions(self.requester, versions)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
-        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If one
-        is part of a join, the response warns that records have moved. Call this before fetching the
-        records, or a join that finishes in between would go unnoticed."""
+        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If a
+        join moves their records away, or has yet to bring some in, the response gets a warning.
+        Call this before fetching the records, or a join that finishes in between would go
+        unnoticed."""
         if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
             return tuple(patients)  # Even a warning would reveal something about another patient.
 
@@ -300,9 +301,10 @@ class RequestContext:
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
-        """Opens the part of the record index that the caller may search. With `logged_only`, a
-        human caller sees only the records for which this request has logged an access. If the index
-        does not reflect all consents yet, the response will include a warning. Blocking."""
+        """Opens the part of the record index that the caller may search. With `logged_only`, it is
+        limited to `searchable`, the records for which this request has logged an access, unless
+        that is None (only for a service). If the index does not reflect all consents yet, the
+        response will include a warning. Blocking."""
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete

@@ -161,7 +161,8 @@ class _ResourceBuilder:
     def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
         """Returns whether the requester may see the consent `entry` with the ID `consent`. They may
         if it names them or this node's organization. A care relationship with the patient suffices
-        too, unless the consent names the restricted category, which hints at sensitive records."""
+        too, unless the consent names the restricted category, which hints at sensitive records, and
+        the requester is not a privacy officer."""
         patient = owner_of(consent)
         hints = restricted_category(patient) in entry.categories and not self._is_auditing
         is_named = is_grantee(consent, self._reader, self.our_member)

@@ -262,9 +262,10 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
     """Returns the patients whom `query` names by id or, failing that, whose details match it in the
-    index snapshot `view`. For a service (`is_person` is false), only patient numbers count.
-    Clinical criteria are ignored, so that the limit on named patients applies before them.
-    Otherwise, `Condition?patient.name=mr&code=…` could list everyone with a rare diagnosis."""
+    index snapshot `view`. For a service (`is_person` is false), details count only if they are
+    patient numbers. Clinical criteria are ignored, so that the limit on named patients applies
+    before them. Otherwise, `Condition?patient.name=mr&code=…` could list everyone with a rare
+    diagnosis."""
     ids: list[Operand] = []
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:

@@ -145,9 +145,10 @@ async def resolve_record(
 
 
 async def patient_record(context: RequestContext, owner: bytes, *, own: bool = False) -> bytes:
-    """Returns the id of the newest Patient record for the pseudonym `owner`. If `own` is true, only
-    this organization's records count. Raises `ReadError` if the patient is unknown or erased, or
-    the caller may read none of their records."""
+    """Returns the id of the newest Patient record for the pseudonym `owner`, preferring those that
+    an organization wrote. If `own` is true, only this organization's records count. Raises
+    `ReadError` if the patient is unknown or erased, or the caller may read none of their
+    records."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index

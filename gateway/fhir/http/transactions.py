@@ -566,7 +566,8 @@ def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
 
 def _without_ledger_data(entry: Entry) -> Entry:
     """Strips what the gateway adds from the ledger on read: a Patient's merge links, or a patient's
-    response to a CarePlan or Goal. Clients send these back, and they must not be stored."""
+    response to a CarePlan, even if copied into a Goal. Clients send these back, and they must not
+    be stored."""
     resource = entry.resource
     if resource is not None and resource.get("resourceType") == "Patient":
         return replace(entry, resource=without_links(resource))

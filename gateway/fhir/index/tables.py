@@ -343,7 +343,7 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
 
 
 def _is_assigned(name: str, resource: Indexed) -> bool:
-    """Returns whether `name`, an id that `resource` refers to, is a ledger id rather than a
+    """Returns whether `name`, an id that `resource` has or refers to, is a ledger id rather than a
     client-assigned one. It is if it starts with the ID of the owner or author of `resource`."""
     return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
 

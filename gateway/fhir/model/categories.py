@@ -90,11 +90,12 @@ def categories(
     """Returns the category for each record that a transaction creates or updates (`written`).
     `rules` are the node's category settings, and `stored` looks up existing records.
 
-    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, a new
-    Binary without a category tag takes the category of its securityContext or, failing that, of the
-    resources that attach it (422 if they differ). A Medication goes into the emergency summary if a
-    resource there refers to it. Any other new Medication takes the category of the resources that
-    refer to it, if they all have the same one.
+    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, one that
+    already has a category other than the general one, such as from a tag, keeps it. Of the rest, a
+    new Binary takes the category of its securityContext or, failing that, of the resources that
+    attach it (422 if they differ). A Medication goes into the emergency summary if a resource there
+    refers to it. Any other new Medication takes the category of the resources that refer to it, if
+    they all have the same one.
     """
     found = {record: _own_category(record, written, rules, stored) for record in written}
     parts = [

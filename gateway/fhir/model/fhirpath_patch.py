@@ -245,7 +245,7 @@ def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
     if value is not None:
         return element, value
     if "part" not in part:
-        raise malformed("the operation needs a part named value")
+        raise malformed("a value in the operation is missing or empty")
     built = _Node({}, element.kind)
     for name, inner in _parts(part):
         _add(built, name, inner)

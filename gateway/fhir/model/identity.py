@@ -24,7 +24,7 @@ FOREVER_MS: Final = 253_402_300_800_000
 
 PATIENT_ALIAS: Final = "alias-of-patient-"
 """The id prefix of a Basic resource that gives a patient another id. With the id
-`alias-of-patient-X`, it makes `Patient/X` resolve to the patient that it is about."""
+`alias-of-patient-X`, it makes references to `Patient/X` resolve to the patient that it is about."""
 ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})+\Z")
 _VERSION: Final = re.compile(r"[1-9][0-9]{0,9}\Z")

@@ -352,8 +352,8 @@ class Ownership:
         return {self._person(self._owner(each)): each for each in map(_holder, holders)}
 
     def _follow_references(self) -> None:
-        """Gives each ownerless resource the owner of the record that it names as its subject,
-        following chains of such references."""
+        """Gives each ownerless resource the owner of a record that it is about, such as its subject
+        or its Encounter, following chains of such references."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -394,7 +394,8 @@ class Ownership:
     def _guess(self, index: int, only: Owner | None) -> None:
         """Picks an owner for the bundle entry at `index`, which names no patient. The first choice
         is `only`, the bundle's patient if it has exactly one. The second is the organization, if it
-        may own resources of this type."""
+        may own resources of this type. A PUT or conditional create of such a type skips the first
+        choice, unless it is a Device or Medication tagged `private`."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -451,8 +452,10 @@ class Ownership:
         return self._numbered(mention) is not None
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
-        """Raises `FhirProblem` (409) if a conditional request or reference in bundle entry `index`
-        matched a resource of a patient other than `person`. References by id are not checked."""
+        """Raises `FhirProblem` (409) if a search has matched the wrong patient's resource. `person`
+        owns the resource in bundle entry `index`. If only a search ties that entry to `person`,
+        they must be one of the bundle's Patients, if it has any. The entry's conditional references
+        may not match another patient's records. References by id are not checked."""
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
             raise _matched_another(entry.resource_expression)
