@@ -55,8 +55,8 @@ def revise(request: Request, action: CarePlanRevise) -> None:
 
 
 def _check_reader(request: Request, patient: bytes) -> None:
-    """Rejects a change to a care plan unless the clinician who sends it may read every category of
-    the patient, because the ledger does not know which category contains the plan."""
+    """Rejects a change to a care plan unless the clinician who sends it may read all that their
+    organization wrote about the patient. The ledger does not know which category has the plan."""
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     if not may_change_all(request, patient):
         raise Rejected("careplan.not_reader", "plan")

@@ -169,8 +169,8 @@ class EmergencyEntry(Record, frozen=True):
 
     `reviewer` is the patient's hospital, or None if that hospital opened the emergency and another
     organization must review it. The review is due at `review_by_ms`. `recent` counts the
-    organization's emergencies within the period set by the policy `emergency_surge_ms`, including
-    this one.
+    organization's unreviewed emergencies within the period set by the policy `emergency_surge_ms`,
+    including this one.
     """
 
     organization: MemberId

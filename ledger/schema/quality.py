@@ -84,7 +84,10 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
 
 
 class QuarantineRelease(Record, frozen=True, tag="quarantine.release"):
-    """Lifts the quarantine and any other quality holds that `organization` placed on `subject`.
+    """Lifts the quarantine that `organization` placed on `subject`.
+
+    It also lifts a hold that the custodian placed by reporting the goods as unusable. It does not
+    end a recall or a temperature excursion's hold, or close a suspect report.
 
     Sender: an administrator, auditor or clinician of that organization or of a regulator.
     """

@@ -45,8 +45,8 @@ from ledger.supply.quality.verdicts import (
 )
 
 _ADDING: Final = ("commission", "pack", "attach")
-"""Kinds of event that create items or add contents. Their temperature readings are applied after
-that change, so that the readings cover the new goods."""
+"""Kinds of event that create items, add contents or attach devices. Their temperature readings are
+applied after that change, so that the new goods and devices are taken into account."""
 _REMOVING: Final = ("unpack", "detach")
 """Kinds of event that remove contents. Any quality hold that such an event reports is placed before
 the removal, so that the contents inherit it."""

@@ -3,7 +3,8 @@
 Only the manufacturer of a GTIN can commission its packs. A container or asset with a GS1 key must
 first be commissioned by the holder of the company prefix. After it is decommissioned, any member
 can commission it again, and it keeps its quality holds and its time out of temperature range. In an
-intake (`ledger.supply.events.vouching`), any member can commission goods by vouching for them.
+intake (`ledger.supply.events.vouching`), a member vouches for goods and commissions them itself.
+If the product's manufacturer is a member, it must have allowed that.
 """
 
 from typing import Final
@@ -88,9 +89,8 @@ def _new_item(context: EventContext, lot: str, history: History) -> ItemEntry:
 
 
 def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """Returns `new`, the entry of a container that is commissioned again, with `history` added. It
-    keeps the holds and time out of range of the old entry, `known`, so relabeling cannot clear
-    them."""
+    """Returns `new`, the entry of an item that is commissioned again, with `history` set. It keeps
+    the holds and time out of range of the old entry, `known`, so relabeling cannot clear them."""
     return replace(
         new,
         holds=known.holds,

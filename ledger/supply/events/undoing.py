@@ -33,7 +33,8 @@ from ledger.supply.events.transforming import reverse_transformation
 from ledger.supply.histories import latest
 
 EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
-"""An event can be reversed only if it is among this many latest events of each of its items."""
+"""An event that moved or changed items can be reversed only if it is among this many latest events
+of each of those items."""
 
 
 def undo(context: EventContext) -> int | None:

@@ -151,7 +151,8 @@ class _Tracer:
         return found
 
     def _with_readings(self, steps: tuple[Step, ...]) -> Iterator[Step]:
-        """Yields `steps` with their temperature readings added, up to a total of 4,096 readings."""
+        """Yields `steps` with their temperature readings added. Stops at the first step that would
+        take the total above 4,096 readings."""
         left = READINGS_LISTED_MAX
         for step in steps:
             event, action = step.event, None
