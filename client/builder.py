@@ -102,7 +102,8 @@ class BuiltTransaction:
 @dataclass(frozen=True, slots=True)
 class Provision:
     """The terms of a consent: whether it permits or denies reading, for which purposes, categories
-    and periods. An empty field means no restriction."""
+    and periods. An empty field means no restriction, except that a permission covers research and
+    restricted records only if it names them."""
 
     effect: Effect = "permit"
     purposes: tuple[Purpose, ...] = ()
@@ -311,7 +312,7 @@ class TransactionBuilder:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, successor: EncryptionKey) -> None:
-        """Seals the private keys of the sender's organization, which is leaving, to `successor`,
+        """Seals the encryption keys of the sender's organization, which is leaving, to `successor`,
         the public key of the member that takes over under the approved `proposal`."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"

@@ -56,8 +56,8 @@ class _Network(msgspec.Struct):
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
     """The full status requires a wallet that the node knows. Without one, the command shows only
-    whether the node is ready. If the node is not ready, the command says why and exits with code
-    1."""
+    whether the node is ready and, if not, why. Only this short form exits with code 1 if the node
+    is not ready."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))

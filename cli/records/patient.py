@@ -114,7 +114,8 @@ async def separate(
     """Propose to separate two people who were recorded as one patient.
 
     The person who has the patient's wallet keeps the pseudonym. When the change takes effect, the
-    records listed with --record move to the other person's pseudonym (--other).
+    records listed with --record move to the other person's pseudonym (--other). If one of them is a
+    Patient resource, the records about that Patient move too.
     """
     request = {
         "patient": patient.hex(),

@@ -196,7 +196,7 @@ async def _perform(member: Member, capture: Capture, context: LedgerContext) -> 
 
 async def _register(testnet: Testnet, product: str, route: Route) -> LedgerContext:
     """Registers `product` and the GLNs of the members on the goods' `route`, if not yet registered.
-    Returns the members and the owners of these identifiers, which capturing events requires."""
+    Returns the members and the owners of these GLNs, which capturing events requires."""
     members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
         async with _session(testnet, member + ADMINISTRATOR) as session:

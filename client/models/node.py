@@ -90,8 +90,8 @@ class MempoolSize(TypedDict):
 class NodeStatus(TypedDict):
     """A node's position on the chain and in consensus, and its health.
 
-    `reasons` lists why the node is not ready. `tables` shows how full each size-limited table of
-    the ledger's state is. `rules` has the rules version and each peer's software version.
+    `reasons` lists why the node is not ready. `tables` shows how full each of its size-limited
+    queues and caches is. `rules` has the rules version and each peer's software version.
     `native_library` is true if the node verifies signatures in batches. Hashes are in hex.
     """
 

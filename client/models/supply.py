@@ -300,8 +300,8 @@ class DerivedLot(Record, frozen=True):
 
 
 class DerivedLots(AboutGoods, frozen=True):
-    """The lots (`outcomes`) that were made from the lot or product `id`, or into which it was
-    packed. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was
+    """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed
+    inside it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was
     commissioned. Lots that are only packaging do not count toward it."""
 
     id: ItemClass

@@ -132,7 +132,7 @@ def new_wallet(
     organization_keys: tuple[PrivateKey, ...] = (),
 ) -> Wallet:
     """Creates a wallet for a principal of type `kind`, with an ID and keys generated from `random`.
-    `suite` selects the encryption algorithms. Only a gateway has `organization_keys`."""
+    `suite` selects the encryption algorithms. `organization_keys` are for a service wallet."""
     return Wallet(
         organization,
         random(16),
