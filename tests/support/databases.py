@@ -190,7 +190,7 @@ def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes 
 def create_tables(database: Database) -> None:
     """Gives a new SQLite database the tables declared so far, by copying a file that has them.
     Creating them would take a third of the time of a typical test with a gateway."""
-    if isinstance(database, SqliteDatabase) and not database.path.exists():
+    if isinstance(database, SqliteDatabase):
         content = _empty_file(tuple(database._schemas.values()), SqliteDatabase._unlock)
         database.path.touch(mode=0o600)
         database.path.write_bytes(content)

@@ -287,8 +287,10 @@ async def hospital(
     backend = copy.copy(solo)
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
+    is_first_start = not (path / member).exists()
     gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc, engine=engine)
-    await asyncio.to_thread(create_tables, gateway.database)
+    if is_first_start:  # A gateway that has lost its database must create the tables itself.
+        await asyncio.to_thread(create_tables, gateway.database)
     app = make_app(
         backend,
         development=False,
