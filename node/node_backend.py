@@ -164,11 +164,10 @@ class NodeBackend:
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         tip = self.fresh(self._node.waiting.height)
         light = tip.transactions if tip is not None and is_light(tip.transactions) else ()
+        write = partial(self._receipts.write, transaction_id)
         if any(each.id == transaction_id for each in light):
-            # Use a new writer, because the shared one's cache belongs to the worker threads.
-            write = partial(ReceiptWriter(self.store).write, transaction_id)
             return await run_sized(self._node.parts.api_workers, write, is_small=True)
-        return await self.in_thread(lambda: self._receipts.write(transaction_id))
+        return await self.in_thread(write)
 
     def heights(self, after: int) -> AsyncIterator[int]:
         return self._node.waiting.heights(after)

@@ -1,6 +1,6 @@
 """Builds receipts for committed transactions from the store."""
 
-from collections import OrderedDict
+from functools import lru_cache, partial
 from typing import Final
 
 from chain.block import Block, Result, result_tree
@@ -26,11 +26,11 @@ class _Proven:
 
 
 class ReceiptWriter:
-    """Builds receipts. Call it from worker threads, but never from two at once."""
+    """Builds receipts. Several threads may call it concurrently."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._recent: OrderedDict[int, _Proven] = OrderedDict()
+        self._proven = lru_cache(BLOCKS_CACHED_MAX)(partial(_read_block, store))
 
     def write(self, transaction_id: bytes) -> bytes | None:
         """Returns the encoded receipt, or None if the transaction is not committed."""
@@ -52,15 +52,12 @@ class ReceiptWriter:
             )
         )
 
-    def _proven(self, height: int) -> _Proven:
-        if height not in self._recent:
-            block = self._store.block(height)
-            certificate = self._store.certificate(height)
-            assert block is not None, "the block of an indexed transaction is missing"
-            results = self._store.results(height)
-            assert certificate is not None, "the certificate of a committed block is missing"
-            assert results is not None, "the results of a committed block are missing"
-            self._recent[height] = _Proven(block, results, certificate)
-            while len(self._recent) > BLOCKS_CACHED_MAX:
-                self._recent.popitem(last=False)
-        return self._recent[height]
+
+def _read_block(store: Store, height: int) -> _Proven:
+    block = store.block(height)
+    certificate = store.certificate(height)
+    assert block is not None, "the block of an indexed transaction is missing"
+    results = store.results(height)
+    assert certificate is not None, "the certificate of a committed block is missing"
+    assert results is not None, "the results of a committed block are missing"
+    return _Proven(block, results, certificate)

@@ -180,7 +180,6 @@ GROWING = {
         "Mempool.budget": "mempool",
         "Mempool.banned": "BANNED_MAX",
     },
-    "node/blocks/receipts.py": {"ReceiptWriter._recent": CHAIN},
     "node/blocks/waiting.py": {
         "Waiting._transactions": "HTTP requests",
         "Waiting._fresh": "FRESH_BLOCKS_MAX",

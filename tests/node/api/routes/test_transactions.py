@@ -2,8 +2,11 @@
 
 import base64
 
+import pytest
+
 from chain.receipt import RECEIPT, verify_receipt
 from node.backend import Busy
+from node.blocks.receipts import ReceiptWriter
 from tests.node.api.conftest import Node
 
 
@@ -85,6 +88,18 @@ async def test_resubmitting_returns_the_same_receipt(node: Node) -> None:
     replies = [await node.submit(built.raw, query="?wait=committed") for _ in range(3)]
     assert {reply.status for reply in replies} == {200}
     assert len({reply.document["receipt"] for reply in replies}) == 1
+
+
+async def test_receipt_survives_the_eviction_of_its_block(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another thread can evict a block from the cache at any time."""
+    monkeypatch.setattr("node.blocks.receipts.BLOCKS_CACHED_MAX", 0)
+    built = node.transactions.enroll(node.transactions.newcomer())
+    await node.solo.committed_now(built)
+    raw = ReceiptWriter(node.solo.store).write(built.id)
+    assert raw is not None
+    assert verify_receipt(RECEIPT.decode(raw), node.solo.genesis).transaction_id == built.id
 
 
 async def test_messagepack_receipt_is_raw_bytes(node: Node) -> None:
