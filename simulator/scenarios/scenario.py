@@ -391,8 +391,8 @@ class _Reader:
         while chain[-1].after:
             before = by_id[chain[-1].after]
             if before in chain:
-                ids = " waits for ".join(each.after for each in chain)
-                raise self.fault(event.line, f"this can never fire because {ids} waits for itself")
+                cause = f"this can never fire because event {chain[-1].after} waits for itself"
+                raise self.fault(event.line, cause)
             chain.append(before)
             delay_s += before.delay_s
         at_s = chain[-1].at_s or 0.0
