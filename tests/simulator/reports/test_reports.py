@@ -6,6 +6,8 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -311,24 +313,35 @@ def children_of(process: int) -> list[int]:
     return [int(each) for each in text.split()]
 
 
-def campaign(seeds: str, *arguments: str) -> subprocess.Popen[str]:
-    return subprocess.Popen(
+@contextmanager
+def campaign(seeds: str, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+    """Starts a campaign, and kills it with its workers if the test leaves it running."""
+    with subprocess.Popen(
         [sys.executable, "-m", "cli", "simulate", "--seeds", seeds, *arguments],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
         start_new_session=True,
-    )
+    ) as process:
+        try:
+            yield process
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def is_worker(pid: int) -> bool:
+    try:
+        return b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    except (FileNotFoundError, ProcessLookupError):
+        return False  # The campaign also runs `git`, which can exit at any time.
 
 
 def busy_workers(process: subprocess.Popen[str]) -> list[int]:
     """Waits until two workers are running and returns their PIDs."""
 
     def workers() -> list[int]:
-        names = {
-            each: Path(f"/proc/{each}/cmdline").read_bytes() for each in children_of(process.pid)
-        }
-        found = [each for each, name in names.items() if b"spawn_main" in name]
+        found = list(filter(is_worker, children_of(process.pid)))
         return found if len(found) == 2 else []
 
     return list(until(workers, "two workers"))
@@ -337,9 +350,9 @@ def busy_workers(process: subprocess.Popen[str]) -> list[int]:
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
 def test_killed_worker_fails_the_campaign() -> None:
     """The worker may or may not have had a run at that point."""
-    process = campaign("1..6", "--jobs", "2", "--json")
-    os.kill(busy_workers(process)[0], signal.SIGKILL)
-    out, _ = process.communicate(timeout=120)
+    with campaign("1..6", "--jobs", "2", "--json") as process:
+        os.kill(busy_workers(process)[0], signal.SIGKILL)
+        out, _ = process.communicate(timeout=120)
     document = json.loads(out)
     assert process.returncode == 4
     assert document["result"] == "harness"
@@ -354,10 +367,10 @@ def test_killed_worker_fails_the_campaign() -> None:
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds workers in Linux's /proc")
 def test_interrupt_prints_a_partial_report(tmp_path: Path) -> None:
     file = tmp_path / "report.json"
-    process = campaign("1..5000", "--jobs", "2", "--report", str(file))
-    ours = busy_workers(process)
-    os.killpg(process.pid, signal.SIGINT)
-    out, error = process.communicate(timeout=60)
+    with campaign("1..5000", "--jobs", "2", "--report", str(file)) as process:
+        ours = busy_workers(process)
+        os.killpg(process.pid, signal.SIGINT)
+        out, error = process.communicate(timeout=60)
     assert process.returncode == 130, error
     assert "Traceback" not in error
     assert "interrupted; to resume: medlock simulate --seeds " in out
