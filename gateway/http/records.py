@@ -17,7 +17,7 @@ from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.errors import ReadError
 from gateway.fhir.http import errors
-from gateway.fhir.http.resources import CARE_PLANS_MAX, document_reference
+from gateway.fhir.http.resources import document_reference
 from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
@@ -26,7 +26,7 @@ from ledger.ids import organization_owner
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import NOTE
-from ledger.state import decoded
+from ledger.state import StateReader, decoded
 from node.api.auth.access import Access, Scope, fhir
 from node.api.auth.fhir_scopes import ANY_TYPE, FhirNeed
 from node.api.auth.visibility import may_see
@@ -150,10 +150,15 @@ async def read_note(call: Call) -> web.Response:
 async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> bool:
     """Returns whether the note with the hash `digest` is the response of `patient` to a care plan
     from the caller's organization, and the caller may see that patient."""
-    plans = await read_state(call, lambda state: CARE_PLAN.page(state, patient, CARE_PLANS_MAX))
-    wanted = (call.authenticated.member, digest)
-    is_response = any((plan.organization, plan.note) == wanted for _, plan in plans)
-    return is_response and await may_see(call, patient, author=organization_owner(wanted[0]))
+    member = call.authenticated.member
+
+    def is_response(state: StateReader) -> bool:
+        plans = CARE_PLAN.scan(state, patient)
+        return any((plan.organization, plan.note) == (member, digest) for _, plan in plans)
+
+    return await read_state(call, is_response) and await may_see(
+        call, patient, author=organization_owner(member)
+    )
 
 
 def read_problem(error: ReadError, field: str) -> Problem:

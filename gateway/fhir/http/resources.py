@@ -32,10 +32,6 @@ from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
 
 Resource = dict[str, Value]
-CARE_PLANS_MAX: Final = 256
-"""How many of a patient's care plans are checked to find the ledger entry of a CarePlan resource. A
-plan beyond this limit is served without the patient's response to it."""
-
 
 _Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
 _KINDS: Final[dict[str, _Kind]] = {
@@ -111,19 +107,25 @@ def _proposal(
     gateway: Gateway, opened: Opened, resource: Resource
 ) -> tuple[bytes, CarePlanEntry] | None:
     """Looks up a CarePlan on the ledger, and returns (plan id, ledger entry) or None. `opened` is
-    its decrypted record, and `resource` that record's parsed content."""
+    its decrypted record, and `resource` that record's parsed content. If the CarePlan was proposed
+    more than once, the proposal with the patient's latest response is returned."""
+    patient, proposals = owner_of(opened.record), []
     with gateway.submitter.backend.store.snapshot() as state:
-        plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
-        named, carried = document_reference(gateway, opened) if plans else None, citations(resource)
-        for plan, current in plans:
+        if not CARE_PLAN.page(state, patient, 1):
+            return None
+        named, carried = document_reference(gateway, opened), citations(resource)
+        # Do not stop early. A clinician chooses a plan's ID and can cite any hash, so they could
+        # hide the patient's response behind other proposals.
+        for plan, current in CARE_PLAN.scan(state, patient):
             is_author = current.organization == opened.entry.organization
             for version in range(current.version, 0, -1):
                 entry = patient_queries.care_plan(state, plan, version)
                 if entry and (
                     entry.document == named or (is_author and entry.document.hex() in carried)
                 ):
-                    return plan, entry
-    return None
+                    proposals.append((plan, entry))
+                    break
+    return max(proposals, key=lambda each: each[1].answered_ms or 0, default=None)
 
 
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from gateway.fhir.http.resources import document_reference
 from gateway.records.permissions import Requester
 from ledger.ids import new_case_id
@@ -57,6 +59,57 @@ async def test_later_label_keeps_the_response_but_other_changes_do_not(harness: 
     changed = await harness.a.put(path, labeled | {"title": "Surgery", "extension": forged})
     assert changed.status == 200, changed.body
     assert "extension" not in (await harness.a.get(path)).document
+
+
+@pytest.mark.parametrize(("others", "same_document"), [(1, True), (300, False)])
+async def test_other_proposals_cannot_hide_the_patients_response(
+    harness: Harness, others: int, *, same_document: bool
+) -> None:
+    """A clinician chooses a proposal's ID, and can copy its document hash from the chain."""
+    pseudonym, wallet = await harness.liz()
+    clinician, url = harness.a.staff["clinician"], harness.a.runner.url
+    record = (await harness.a.post("/CarePlan", plan(pseudonym))).document["id"]
+    cited = await harness.a.get(f"{url}/v1/records/{record}/reference")
+    case, document = (
+        new_case_id(pseudonym, b"\x80" * 16),
+        bytes.fromhex(cited.document["reference"]),
+    )
+    await harness.submit(clinician, CarePlanPropose(case, document))
+    builder = harness.builder(wallet)
+    note = builder.note("It makes me ill.", pseudonym, [harness.a.gateway.submitter.recipient])
+    builder.add(CarePlanRespond(case, 1, "decline", note))
+    await harness.finish(builder)
+    declined = (await harness.a.get(f"/CarePlan/{record}")).document["extension"]
+    assert {"url": "answer", "valueCode": "decline"} in declined[0]["extension"]
+
+    for first_byte in (b"\0", b"\xff"):
+        ids = (new_case_id(pseudonym, first_byte + each.to_bytes(15)) for each in range(others))
+        cited_hash = document if same_document else bytes(len(document))
+        await harness.submit(clinician, *(CarePlanPropose(each, cited_hash) for each in ids))
+    assert (await harness.a.get(f"/CarePlan/{record}")).document["extension"] == declined
+    reason = await harness.a.get(f"{url}/v1/patients/{pseudonym.hex()}/notes/{note.hex()}")
+    assert reason.document == {"text": "It makes me ill."}
+
+
+async def test_latest_response_applies_to_a_plan_that_was_proposed_repeatedly(
+    harness: Harness,
+) -> None:
+    pseudonym, wallet = await harness.liz()
+    record = (await harness.a.post("/CarePlan", plan(pseudonym))).document["id"]
+    cited = await harness.a.get(f"{harness.a.runner.url}/v1/records/{record}/reference")
+    document = bytes.fromhex(cited.document["reference"])
+    low, high = (new_case_id(pseudonym, each * 16) for each in (b"a", b"z"))
+    proposals = (CarePlanPropose(each, document) for each in (low, high))
+    await harness.submit(harness.a.staff["clinician"], *proposals)
+    for response in (
+        CarePlanRespond(low, 1, "accept", None),
+        CarePlanRespond(high, 1, "decline", None),
+        CarePlanRespond(low, 1, "accept", None),
+    ):
+        harness.clock.now_s += 1
+        await harness.submit(wallet, response)
+        (extension,) = (await harness.a.get(f"/CarePlan/{record}")).document["extension"]
+        assert {"url": "answer", "valueCode": response.answer} in extension["extension"]
 
 
 async def test_author_cannot_forge_the_patients_response(harness: Harness) -> None:
