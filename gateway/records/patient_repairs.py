@@ -66,7 +66,8 @@ from node.backend import Busy
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDS_KEY: Final = b"moved"
 RECORDS_MAX: Final = 65_536
-"""The most records of one pseudonym that a separation examines. Any further ones are not moved."""
+"""The most records of one pseudonym that a separation examines, which limits its memory. Any
+further records stay where they are, and are reported as unclear."""
 CHANGES_MAX: Final = 4_096
 """The most identity changes that are read for one patient when looking for earlier proposals."""
 VERSIONS_MAX: Final = 1_024
@@ -223,8 +224,10 @@ class PatientRepairs:
         `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
         """
         records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
-        records = records[:RECORDS_MAX]
-        if not set(chosen) <= {each.id for each in records}:
+        named = set(chosen)
+        records.sort(key=lambda each: each.id not in named)
+        records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
+        if not named <= {each.id for each in records}:
             raise Rejected("record.unknown", "records")
         if chosen:
             await self._backend.in_thread(lambda: self._check_not_held(patient))
@@ -239,7 +242,8 @@ class PatientRepairs:
                 change, other = await self._propose(patient, other, part, actor)
                 changes.append(change)
         assert other is not None, "a proposed separation names the other patient"
-        return Separation(changes[0], other, division.moved, division.unclear)
+        unclear = (*division.unclear, *(each.id for each in unexamined))
+        return Separation(changes[0], other, division.moved, unclear)
 
     async def _propose(
         self, patient: bytes, other: bytes | None, records: tuple[bytes, ...], actor: bytes

@@ -37,7 +37,7 @@ PAGE: Final = 256
 _ANY: Final = bytes(16)
 """An ID that stands for any category or author that no consent names, in access checks."""
 GROUPS_MAX: Final = 4_096
-"""The most (category, author) pairs that are checked for one owner. The rest are left out."""
+"""Checking access raises `TooLarge` if an owner has this many (category, author) pairs."""
 _PATIENT: Final[PrincipalKind] = "patient"
 
 

@@ -71,6 +71,20 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
     assert pseudonym(await harness.a.post("/Patient", person("Ames", "7"))) == ids[1]
 
 
+@pytest.mark.parametrize("limit", [1, 2, 3])
+async def test_separation_lists_the_records_that_it_does_not_examine(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: int
+) -> None:
+    father, son, observations = await shared(harness)
+    monkeypatch.setattr(patient_repairs, "RECORDS_MAX", limit)
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    reply = await repaired(harness, "separate", body)
+    assert reply.status == 200, reply.body
+    assert son in reply.document["moved"]
+    assert observations["son"] in reply.document["moved"] + reply.document["unclear"]
+    assert len(reply.document["unclear"]) == 4 - limit
+
+
 async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> None:
     father, son, observations = await shared(harness)
     body = {"patient": father[:32], "other": None, "records": [son]}
