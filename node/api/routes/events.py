@@ -172,7 +172,7 @@ async def _start(call: Call) -> Position:
             409,
             "events.ahead",
             "this node has not reached the block in Last-Event-ID or in the parameter `after`",
-            field="header.last-event-id",
+            field="query.after" if event_id is None else "header.last-event-id",
             fix="retry when the node has caught up, or use another node",
         )
     return position

@@ -65,6 +65,10 @@ async def test_rejects_malformed_event_id(node: Node, event_id: str) -> None:
 async def test_lagging_node_reports_that_the_event_is_ahead(node: Node) -> None:
     reply = await node.get("/v1/events", node.cast.auditor, headers={"Last-Event-ID": "5"})
     assert (reply.status, reply.code) == (409, "events.ahead")
+    assert reply.document["field"] == "header.last-event-id"
+    reply = await node.get("/v1/events?after=5", node.cast.auditor)
+    assert (reply.status, reply.code) == (409, "events.ahead")
+    assert reply.document["field"] == "query.after"
 
 
 async def test_streams_per_caller_are_limited_and_freed(node: Node) -> None:
