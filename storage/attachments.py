@@ -796,6 +796,7 @@ class AttachmentWriter:
         self._path = path
         self._owner, self._reserved = reserved
         self._written = 0
+        self._is_synced = False
         self._running = sha256()
         self._lock = Lock()
         """An erasure may close the writer from another thread."""
@@ -832,6 +833,7 @@ class AttachmentWriter:
                 self._store.put(digest, raw, self._owner)
                 return digest
             file.sync()
+            self._is_synced = True
             self._give_back()
             self._store._adopt(digest, self._size, self._path, self._owner)  # noqa: SLF001
             return digest
@@ -842,7 +844,9 @@ class AttachmentWriter:
         with self._lock:
             if self._file is None:
                 return
-            if self._digest is not None and store.erased(self._digest):
+            # A later erasure could not find a second copy that has reached the disk.
+            is_surplus = self._is_synced and store._disk.exists(self._path)  # noqa: SLF001
+            if is_surplus or (self._digest is not None and store.erased(self._digest)):
                 for start in range(0, self._written, CHUNK_BYTES):
                     self._file.write_at(start, bytes(min(CHUNK_BYTES, self._written - start)))
                 self._file.sync()

@@ -165,6 +165,22 @@ def test_concurrent_streams_of_one_attachment_store_it_once(harness: Harness) ->
     assert harness.store.pending_bytes == len(LARGE)
 
 
+def test_second_upload_of_an_attachment_leaves_no_bytes_after_an_erasure(
+    harness: Harness, tmp_path: Path
+) -> None:
+    digest = harness.committed(LARGE)
+    writer = harness.store.writer(digest, len(LARGE))
+    writer.write(LARGE)
+    (upload,) = (harness.directory / "incoming").iterdir()
+    freed = tmp_path / "freed"  # A link shows what the deleted file leaves on the disk.
+    freed.hardlink_to(upload)
+    writer.finish()
+    writer.close()
+    assert harness.store.read(digest) == LARGE
+    harness.store.erase([digest])
+    assert not any(freed.read_bytes())
+
+
 def test_attachments_are_pending_until_committed(harness: Harness) -> None:
     first = harness.put(SMALL)
     harness.now_ms = 2_000
