@@ -379,6 +379,7 @@ class _Reader:
                     self._line("again", each.line),
                     f"again: {again!r} is not the id of a submit event",
                 )
+        for each in events:
             self._check_chain(each, by_id, seconds)
             self._check_prerequisite(each, events)
 
@@ -585,4 +586,6 @@ def _is(value: object, kind: type | tuple[type, ...]) -> bool:
 
 def _type_name(kind: type | tuple[type, ...]) -> str:
     names = {int: "an integer", str: "a string", bool: "true or false", list: "a list"}
-    return names.get(kind, "a number") if isinstance(kind, type) else "a number"
+    if isinstance(kind, type):
+        return names[kind]
+    return "a number" if float in kind else " or ".join(names[each] for each in kind)

@@ -136,6 +136,18 @@ BAD = {
         19,
         "no event has the id 'crahs'; did",
     ),
+    "after a later event that follows an unknown id": (
+        'at = 1\ndo = "submit"',
+        'after = "next"\ndo = "heal"\n[[event]]\nid = "next"\nafter = "none"\ndo = "submit"',
+        11,
+        "no event has the id 'none'",
+    ),
+    "a number for a filter's nodes": (
+        'do = "submit"\nnode = "c"\nagain = "first"',
+        'do = "drop"\nsource = 1',
+        27,
+        "source: expected a string or a list",
+    ),
     "after itself": ('after = "crash"', 'after = "back"', 17, "back waits for itself"),
     "after a number": ('after = "crash"', "after = 3", 19, "after: expected a string"),
     "duplicate id": ('id = "back"', 'id = "crash"', 17, "'crash' is already used on line 11"),
