@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
+from math import ceil
 from pathlib import Path
 from typing import Any, Final
 
@@ -168,7 +169,7 @@ class _Search:
     def _run(
         self, scenario: Scenario, actions: ScenarioActions, *observers: ScenarioRecorder
     ) -> Outcome:
-        left_s = int(self.deadline_s - time.monotonic())
+        left_s = ceil(self.deadline_s - time.monotonic())
         if left_s < 1:
             raise _TimeIsUp
         self.tries += 1

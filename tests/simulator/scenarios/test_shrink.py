@@ -19,7 +19,7 @@ from consensus.height_state import HeightState
 from consensus.messages import Prepare
 from consensus.votes import VoteRecord
 from simulator.faults.swarm import FaultProfile, draw
-from simulator.run import run_seed
+from simulator.run import Outcome, run_seed
 from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
 from simulator.scenarios.runner import play
@@ -181,6 +181,14 @@ def test_passing_seed_cannot_be_shrunk() -> None:
     run = CliRunner().invoke(simulate, ["--shrink", "7"], standalone_mode=False)
     assert run.return_value == 4
     assert "nothing to shrink" in run.stderr
+
+
+def test_shortest_time_limit_allows_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(monotonic=count(0, 0.1).__next__)
+    monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
+    monkeypatch.setattr("simulator.scenarios.shrink.guarded", lambda *_: Outcome(7))
+    with pytest.raises(NothingToShrink, match="seed 7 passes"):
+        shrink(scenario_for_seed(7), within_s=1, progress=lambda _: None)
 
 
 def test_every_kind_of_event_survives_a_round_trip(tmp_path: Path) -> None:
