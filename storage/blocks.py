@@ -110,18 +110,15 @@ class BlockReader:
 
     def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
         """Returns a committed transaction's block height and index in that block, or None."""
-        return self._find(transaction_id, 0)
-
-    def transactions_count(self) -> int:
-        return int.from_bytes(self._pairs.get(keyspace.TRANSACTIONS_COUNT) or b"", "big")
-
-    def _find(self, transaction_id: bytes, from_era: int) -> tuple[int, int] | None:
         latest = self.transactions_count() // ERA_TRANSACTIONS
-        for era in range(latest, from_era - 1, -1):
+        for era in range(latest, -1, -1):
             raw = self._pairs.get(keyspace.transaction(era, transaction_id))
             if raw is not None:
                 return _POSITION.unpack(raw)
         return None
+
+    def transactions_count(self) -> int:
+        return int.from_bytes(self._pairs.get(keyspace.TRANSACTIONS_COUNT) or b"", "big")
 
     def transaction_ids(self, height: int) -> list[bytes]:
         """Returns the IDs of a block's transactions in order; empty for an unknown block."""

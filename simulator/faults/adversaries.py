@@ -66,7 +66,8 @@ class Equivocator(Adversary):
                 other = self._other.get(block_hash)
                 if other is None:
                     return (frame,)
-                return (self.frame(frame.target, self.sign(_with_block(message, other))),)
+                vote = replace(message, block_hash=other.header.hash)
+                return (self.frame(frame.target, self.sign(vote)),)
             case _:
                 return (frame,)
 
@@ -428,7 +429,3 @@ ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "selective-sender": SelectiveSender,
     "counterfeiter": Counterfeiter,
 }
-
-
-def _with_block(message: Prepare | Commit, block: Block) -> Prepare | Commit:
-    return replace(message, block_hash=block.header.hash)

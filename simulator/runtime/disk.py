@@ -200,9 +200,7 @@ class SimulatedDisk:
         """Deletes `directory` recursively and durably."""
         below = f"{directory}/"
         for table in (self._names, self._durable):
-            for name in [each for each in table if each == str(directory) or f"{each}/" == below]:
-                del table[name]
-            for name in [each for each in table if each.startswith(below)]:
+            for name in [each for each in table if f"{each}/".startswith(below)]:
                 del table[name]
 
     def copy(self, directory: PurePath) -> Files:

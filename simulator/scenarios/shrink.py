@@ -8,7 +8,7 @@ candidate is smaller, and it also has a time limit.
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from itertools import pairwise
 from math import ceil
@@ -227,7 +227,7 @@ def _with_fewer_faults(scenario: Scenario) -> Iterator[Scenario]:
     """Yields variants of a scenario with a better network, fewer adversaries or no clock drift."""
     if scenario.conditions != _IDEAL:
         yield replace(scenario, conditions=NetworkConditions())
-        for name, usual in vars_of(_IDEAL).items():
+        for name, usual in asdict(_IDEAL).items():
             if getattr(scenario.conditions, name) != usual:
                 yield replace(scenario, conditions=replace(scenario.conditions, **{name: usual}))
     for name in scenario.byzantine:
@@ -347,7 +347,3 @@ def _members(scenario: Scenario) -> tuple[int, int]:
 
 def _without_key(table: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {key: value for key, value in table.items() if key != name}
-
-
-def vars_of(conditions: NetworkConditions) -> dict[str, float]:
-    return {name: getattr(conditions, name) for name in NetworkConditions.__dataclass_fields__}

@@ -17,6 +17,7 @@ from typing import Any, Final
 from client.api import Client
 from client.builder import BuiltTransaction
 from client.transport import Request
+from node.operator.config import split_address
 from node.operator.errors import NodeNotRunning
 from testnet import processes
 from testnet.bench.load import Author, bodies, post_batches
@@ -308,11 +309,10 @@ async def _until_height(testnet: Testnet, name: str, height: int) -> None:
 
 async def _until_listening(address: str) -> None:
     """Waits until a process accepts connections at `address`, given as HOST:PORT."""
-    host, _, port = address.rpartition(":")
     async with asyncio.timeout(WAIT_S):
         while True:
             with suppress(ConnectionRefusedError):
-                _, writer = await asyncio.open_connection(host, int(port))
+                _, writer = await asyncio.open_connection(*split_address(address))
                 writer.close()
                 return
             await asyncio.sleep(POLL_S)
