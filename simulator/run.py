@@ -164,7 +164,7 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
 def heal_core(
     simulation: Simulation, prepare: Callable[[list[str]], None] = lambda _: None
 ) -> list[str]:
-    """Picks a quorum of honest validators, ends their faults and returns their names.
+    """Picks enough honest machines to form a quorum, ends their faults and returns their names.
 
     `prepare` is called with the names first. All other machines are stopped, except adversaries
     that are set to keep attacking after the faults end.
@@ -271,8 +271,8 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
 def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
     """Checks that the `core` nodes commit their pending transactions without new submissions.
 
-    Transactions are exempt if they were signed too far in the future, or if none of these nodes has
-    their attachment.
+    Transactions are exempt if they have expired, if they were signed too far in the future, or if
+    none of these nodes has their attachment.
     """
     latest_ms = (
         max(map(simulation.signing_ms, core)) + simulation.parameters.current.validity_ms_max
@@ -362,7 +362,7 @@ def _await_receipt_heights(
 
 
 def require_convergence(simulation: Simulation) -> None:
-    """Restarts all honest machines and requires them to catch up and reach identical state."""
+    """Starts the stopped honest machines, and requires all honest nodes to reach the same state."""
     for name, machine in simulation.machines.items():
         if machine.honest and machine.process is None:
             repair(simulation, name)
@@ -478,7 +478,7 @@ def require(
 
 def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
     """Calls `function`, which executes the simulation `run`, and returns its outcome. An exception,
-    or running longer than `seconds_max`, gives a failed outcome."""
+    or running longer than `seconds_max` (by default `SEED_S_MAX`), gives a failed outcome."""
     try:
         with _alarm(seconds_max or SEED_S_MAX):
             return function()

@@ -555,7 +555,7 @@ class Simulation(Cluster):
             observer.penalized(self.machines[by], member, reason)
 
     def close(self) -> None:
-        """Stops all nodes and restores the functions that the simulation replaced."""
+        """Stops all nodes, and undoes the patches for fast signatures and cached decoding."""
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.power.on = False

@@ -45,7 +45,7 @@ def results(
     prepare: Callable[[], None],
     seconds_max: float,
 ) -> Iterator[Result | WorkerFailure[Task]]:
-    """Yields the result of `work` for each task, in order of completion.
+    """Yields the result of `work` or a `WorkerFailure` for each task, in order of completion.
 
     At most `jobs` workers run. Each calls `prepare` once, and is killed if a task takes longer than
     `seconds_max`.

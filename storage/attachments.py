@@ -89,8 +89,8 @@ class AttachmentStore:
         self._unsynced_bytes = 0
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
-        """The attachments of proposed blocks, which neither expire nor count toward the storage
-        quota."""
+        """The attachments of proposed blocks, which do not expire, and are stored even if the
+        quota is used up."""
         self._missing = 0
         self._arrived: set[bytes] = set()
         """The committed attachments that were missing and have arrived since the last `sync`."""
@@ -172,7 +172,7 @@ class AttachmentStore:
             return {each for each in self._pending.others(hashes) if self._is_known(each)}
 
     def is_awaited(self, digest: bytes) -> bool:
-        """Returns whether the attachment is committed but not stored here."""
+        """Returns whether the attachment is committed, and this node still has to fetch it."""
         # The list is on disk because it can be huge, but it is nearly always empty.
         return (
             self._missing > 0
@@ -181,7 +181,7 @@ class AttachmentStore:
         )
 
     def awaited_among(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the given attachment hashes that are committed but not stored here."""
+        """Returns those of the committed attachments in `hashes` that this node has to fetch."""
         return [each for each in hashes if self.is_awaited(each)] if self._missing else []
 
     def absent_among(self, hashes: Iterable[bytes]) -> list[bytes]:
@@ -354,13 +354,13 @@ class AttachmentStore:
             return self.awaited_among(named)
 
     def claim(self, hashes: Iterable[bytes]) -> None:
-        """Exempts a proposal's attachments from expiry and the quota until `release_claims`,
-        because the node cannot vote without them."""
+        """Until `release_claims`, keeps a proposal's attachments from expiring, and accepts them
+        even if the quota is used up, because the node cannot vote without them."""
         with self.lock:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Undoes `claim`: the attachments of proposed blocks can expire and use quota again."""
+        """Undoes `claim`: expiry and the quota apply to the proposals' attachments again."""
         with self.lock:
             self._claimed.clear()
 
@@ -380,7 +380,7 @@ class AttachmentStore:
             return [each for each in old if each not in named]
 
     def awaited(self, after: bytes = b"", count_max: int | None = None) -> list[bytes]:
-        """Returns up to `count_max` hashes of attachments that are committed but not stored here,
+        """Returns up to `count_max` hashes of committed attachments that this node has to fetch,
         in sorted order, starting after the hash `after`."""
         start = keyspace.AWAITED + after + b"\0" if after else keyspace.AWAITED
         with self.lock:
@@ -496,7 +496,7 @@ class AttachmentStore:
         self._index.write_batch([(keyspace.ERASED_OBJECT + each, None) for each in hashes])
 
     def close(self) -> None:
-        """Syncs, closes the files and releases the lock."""
+        """Syncs and closes the files, so that another process can open the store."""
         with self.lock:
             try:
                 if not self._failed:
@@ -517,7 +517,7 @@ class AttachmentStore:
         return digest in self._unsynced or bool(self._index.get(keyspace.ATTACHMENT + digest))
 
     def _is_known(self, digest: bytes) -> bool:
-        """Returns whether the attachment is stored, erased, or committed but not yet received."""
+        """Returns whether the attachment is stored, erased, or committed but not stored here."""
         if digest in self._unsynced or self._index.get(keyspace.ATTACHMENT + digest) is not None:
             return True
         return bool(self.absent_among([digest]))
@@ -563,7 +563,7 @@ class AttachmentStore:
         return changes
 
     def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
-        """Returns the attachment `hashes` that count toward the storage quota: those that no
+        """Returns the attachment `hashes` that a full quota can keep out: those that no
         proposed or committed block refers to."""
         claimed, absent = self._claimed, set(self.absent_among(hashes))
         return [each for each in hashes if each not in claimed and each not in absent]
@@ -649,8 +649,8 @@ class AttachmentStore:
         self, hashes: Sequence[bytes], marker: bytes | None, *, is_lost: bool = False
     ) -> list[Location]:
         """Removes attachments from the store's index, and returns the locations of their content,
-        which the caller must pass to `_overwrite`. To mark them as erased, pass `_ERASED` as
-        `marker`, which replaces each location in the index.
+        which `_overwrite` or `finish_erasures` then zeroes. To mark them as erased, pass `_ERASED`
+        as `marker`, which replaces each location in the index.
 
         The locations are durably recorded, so that the content is overwritten even after a crash.
         With `is_lost`, the attachments also become awaited, so that they are fetched again.
@@ -822,7 +822,7 @@ class AttachmentWriter:
 
     def finish(self) -> bytes:
         """Stores the attachment and returns its hash. Raises `AttachmentMismatch` if the size or
-        hash is not as declared."""
+        hash is not as declared, `AttachmentErased` or `QuotaExceeded`."""
         with self._open_file() as file:
             digest = self._running.digest()
             if self._written != self._size or self._digest not in {None, digest}:

@@ -20,8 +20,8 @@ from storage.protocols import KeyValueReader
 
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
-"""The number of transactions in each era, a range of consecutive blocks with its own section of the
-transaction ID index. A lookup needs one read per era."""
+"""The approximate number of transactions in each era, a range of consecutive blocks with its own
+section of the transaction ID index. A lookup needs one read per era."""
 _POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 

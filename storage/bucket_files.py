@@ -31,7 +31,7 @@ SYNC_BYTES: Final = 4 << 20
 _MAGIC: Final = b"MLBUCK\0\1"
 """The signature at the start of a bucket file. Its last byte is the format version."""
 _ROW_BYTES: Final = 8
-"""The size of one row in a bucket file's index: the bucket's size and its CRC-32."""
+"""The size of one row in the table at the end of a bucket file: a bucket's size and CRC-32."""
 _CHECK_BYTES: Final = 4
 _PREFIX: Final = "buckets-"
 _DIGESTS: Final = "bucket-digests"

@@ -18,7 +18,7 @@ class StoreDamaged(StoreProblem):
 
 
 class StoreBusy(StoreProblem):
-    """Another process has the directory open."""
+    """This or another process already has the database open."""
 
 
 class StoreMissing(StoreProblem):

@@ -18,7 +18,7 @@ from storage.errors import QuotaExceeded
 from storage.protocols import KeyValueReader
 
 LOG_KEYS_MAX: Final = 256
-"""The number of entries at which the log of uncommitted attachments is compacted."""
+"""The log of uncommitted attachments is compacted once it has at least this many entries."""
 KEY_ENTRIES_MAX: Final = 4_096
 _ARRIVED: Final = b"+"
 _DEPARTED: Final = b"-"
@@ -43,7 +43,7 @@ class PendingAttachment(Value, frozen=True, order=True):
 
 
 class PendingAttachments:
-    """The set of uncommitted attachments and their byte quota. Callers must hold the store lock."""
+    """The uncommitted attachments and their byte quota. Changes need `AttachmentStore.lock`."""
 
     def __init__(self, pairs: KeyValueReader, bytes_max: int) -> None:
         """Restores the uncommitted attachments from their log in the database `pairs`."""

@@ -172,7 +172,7 @@ class Store(Protocol):
         them. Any thread may call this. Raises `OSError`."""
 
     def close(self) -> None:
-        """Closes the files and releases the lock. The store must not be used afterward."""
+        """Closes the files, so that another process can open them. Do not use the store again."""
 
 
 class KeyValueReader(Protocol):

@@ -238,7 +238,7 @@ class LedgerStore(BlockReader):
 
     @property
     def mark(self) -> Mark | None:
-        """The height and hash of the highest block ever synced here, or None if not tracked."""
+        """The height and block hash in the synced high-water mark, or None if there is no mark."""
         return None if self._mark is None else self._mark.mark
 
     def tip(self) -> StoredTip | None:

@@ -91,9 +91,9 @@ class UnfinishedStore(BlockReader):
         return ((key.removeprefix(keyspace.STATE), value) for key, value in pairs)
 
     def finish(self, progress: Callable[[int], None]) -> bool:
-        """Returns whether the copied state matches the last block's state root, and if so, durably
-        moves the store to its final directory. The state is hashed in `PARTS` steps, and `progress`
-        is called with the number completed."""
+        """Durably moves the store to its final directory. Returns False instead if the state does
+        not match the last block's state root, or its key hashes are skewed (`SKEW_BYTES_MAX`). The
+        state is hashed in `PARTS` steps, and `progress` is called with the number completed."""
         sizes, tip, disk = [each.tell() for each in self._parts], self.tip(), RealDisk()
         if max(sizes) > 2 * sum(sizes) // len(sizes) + SKEW_BYTES_MAX:
             return False

@@ -61,7 +61,7 @@ class Settings:
 
 
 def make_testnet(path: Path, settings: Settings) -> Testnet:
-    """Creates a network in `path`, replacing any files left by an interrupted attempt."""
+    """Creates a network in `path`, deleting any folders there named `wallets` or after a member."""
     random = os.urandom if settings.seed is None else seeded(settings.seed)
     members = plan_members(settings.validators)
     _check_overrides(settings, [member.id for member in members if member.with_node])

@@ -163,7 +163,7 @@ async def await_agreement(
     testnet: Testnet, height: int, progress: Callable[[int], None], timeout_s: float = READY_S
 ) -> list[NodeStatus]:
     """Waits until all nodes have the same tip, at `height` or above, and returns their statuses.
-    `progress` is called with the lowest height among the nodes."""
+    Passes the lowest height to `progress`. Raises `NetworkNotReady` on a timeout."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         statuses = await node_statuses(testnet)
@@ -205,7 +205,7 @@ async def heal(testnet: Testnet) -> None:
 
 
 def purge(testnet: Testnet) -> None:
-    """Permanently deletes the network's directory."""
+    """Permanently deletes the network's directory, with any other files in it."""
     shutil.rmtree(testnet.path)
 
 

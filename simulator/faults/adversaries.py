@@ -79,7 +79,7 @@ class Equivocator(Adversary):
 
 
 class DoubleVoter(Adversary):
-    """An adversary that sends its real vote to half of its peers and a random one to the rest."""
+    """An adversary that sends half of its peers a random vote, in place of or before its own."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         message = packet.signed.message

@@ -61,8 +61,7 @@ class Round(NamedTuple):
 
 
 def scenario(number: int) -> tuple[Round, ...]:
-    """Returns the sequence of primaries and partitions for twins scenario `number`, counted from
-    1."""
+    """Returns the primaries and partitions of twins scenario `number`, which starts at 1."""
     assert 1 <= number <= SCENARIOS, f"the scenario number must be from 1 to {SCENARIOS}"
     rest = number * _STRIDE % SCENARIOS
     rounds = []

@@ -43,8 +43,7 @@ class Call(Struct, eq=False):
 
 
 def _nothing() -> None:
-    """Does nothing. It takes the place of a canceled callback, which can then be garbage
-    collected."""
+    """Takes the place of a canceled callback, which can then be garbage collected."""
 
 
 class Owner:
@@ -54,8 +53,7 @@ class Owner:
         self.name = name
         self.paused = False
         self.unpaid_bytes = 0
-        """The bytes that the process has handled but that have not yet cost it simulated CPU
-        time."""
+        """The bytes that the process has handled but not yet spent simulated CPU time on."""
         self.parked: list[Call] = []
 
 

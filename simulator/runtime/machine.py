@@ -472,5 +472,5 @@ class Machine:
 
 
 def _never() -> None:
-    """Raises `PowerCut`. It is the default crash callback of a machine with no crash scheduled."""
+    """The crash callback for disk access outside a node process, where no crash is scheduled."""
     raise PowerCut

@@ -232,8 +232,7 @@ class Network:
         self.dial_all()
 
     def trust(self, endpoint: Endpoint, members: Collection[str]) -> None:
-        """Makes the node at `endpoint` accept and open connections only to the nodes of
-        `members`."""
+        """Limits the connections of the node at `endpoint` to the nodes of `members`."""
         if endpoint.trusted == set(members):
             return
         endpoint.trusted = frozenset(members)
@@ -352,8 +351,8 @@ class Network:
         self._loop.call_soon(notify, context=endpoint.context)
 
     def send(self, source: Endpoint, member: str, channel: Channel, kind: int, raw: bytes) -> bool:
-        """Sends a frame to `member`, letting an adversary rewrite it. Returns False if not
-        queued."""
+        """Sends a frame to `member`, letting an adversary rewrite it. Returns False if `member` is
+        not connected or, for a node without an adversary, if the queue is full."""
         source.power.spend("send")
         connection = source.links.get(member)
         if connection is None:
@@ -490,8 +489,7 @@ class Network:
             assert held is None, "backpressure from a node is not simulated"
 
     def penalize(self, by: Endpoint, member: str, points: int, reason: str) -> None:
-        """Makes node `by` penalize its peer `member`, and disconnects the peer if it gets
-        banned."""
+        """Makes node `by` penalize its peer `member`. If that causes a ban, disconnects them."""
         if not by.power.on:
             return
         self._trace.add(Event(self._loop.now_us, "penalize", by.name, member, note=reason))

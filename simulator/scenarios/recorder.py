@@ -32,8 +32,7 @@ _ACTIONS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "admit": ("admit", ("node",)),
     "remove": ("remove", ("node", "forced")),
 }
-"""Maps each `Simulation` method that can be recorded to its name and arguments in a scenario
-file."""
+"""Maps methods of `Simulation` and `Membership` to their action and arguments in scenario files."""
 _MEMBERSHIP_METHODS: Final = ("announce", "rotate", "admit", "remove")
 _SUBMIT_OPTIONS: Final = ("attachment_bytes", "by_node_clock")
 _OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")

@@ -21,8 +21,7 @@ from simulator.runtime.network import NetworkConditions
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
 SAME: Final = "same"
-"""The placeholder with which a scenario event refers to the same node as the event that it
-follows."""
+"""The name by which a scenario event refers to the node of the event that it follows."""
 TIMEOUT_BASE_MS: Final = PARAMETERS.timeout_base_ms
 TIMEOUT_MS_MAX: Final = PARAMETERS.timeout_ms_max
 SECONDS_MAX: Final = 86_400.0

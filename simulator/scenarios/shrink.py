@@ -74,7 +74,7 @@ def scenario_for_seed(seed: int) -> Scenario:
 
 def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], None]) -> ShrinkResult:
     """Shrinks `scenario` for up to `within_s` wall-clock seconds, passing status lines to
-    `progress`. Raises `NothingToShrink` if the scenario passes with its own seed."""
+    `progress`. Raises `NothingToShrink` if the scenario's first run violates no invariant."""
     search = _Search(scenario, time.monotonic() + within_s, progress)
     is_finished = True
     try:

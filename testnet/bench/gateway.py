@@ -71,8 +71,7 @@ async def imported_per_s(testnet: Testnet, member: str, patients: int) -> float:
 async def consented_read_ms(
     testnet: Testnet, home: str, away: str, count: int
 ) -> tuple[float, float]:
-    """Measures how long `count` readers at hospital `away` take to read a record from hospital
-    `home`.
+    """Measures how long `count` readers at hospital `away` take to read a record from `home`.
 
     Each reader reads twice. Returns the median time in ms of the first reads, which wait for an
     access log entry to commit, and that of the second reads. Obtaining the key grant is not timed.

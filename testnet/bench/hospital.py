@@ -113,7 +113,7 @@ class _State(dict[bytes, bytes]):
 
 class Hospital:
     """A synthetic hospital's record index, stored in `folder`. The hospital wrote 90% of the
-    records, and another one the rest. The benchmark's clinician may see all of the hospital's own
+    records, and another one the rest. The service `READER` may see all of the hospital's own
     records, and half of the others."""
 
     def __init__(self, folder: Path) -> None:

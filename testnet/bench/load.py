@@ -83,8 +83,7 @@ async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wal
 
 
 def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
-    """Splits transactions into request bodies of about `BODY_BYTES` for the API's batch
-    endpoint."""
+    """Groups transactions into bodies of about `BODY_BYTES` for the API's batch endpoint."""
     made: list[bytes] = []
     chunks: list[bytes] = []
     size = 0

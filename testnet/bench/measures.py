@@ -265,7 +265,7 @@ async def join_s(testnet: Testnet, *, by_import: bool) -> float:
 
 
 async def committed(testnet: Testnet, name: str) -> int:
-    """Returns the number of transactions that a node has committed since it started."""
+    """Returns the number of successful transactions that a node has committed since it started."""
     async with operating(testnet, name) as transport:
         response = await transport.call(Request("GET", "/metrics"))
     for line in response.body.splitlines():
