@@ -48,7 +48,7 @@ def may_know_of(
             or substitutes
             or _must_review(view, staff.organization, patient)
         )
-    record_times = tuple(_record_times(view, actor, patient))
+    record_times = dict.fromkeys(_record_times(view, actor, patient, at_ms))
     ignored = {None} if as_author or staff.organization == home else {None, "author"}
     return any(
         decide(view, actor, Target(patient, *group, None, ms), purpose, at_ms).basis not in ignored
@@ -98,16 +98,18 @@ def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[by
     return named.union(*(each.categories for _, each in emergencies))
 
 
-def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
+def _record_times(
+    state: EntryReader, actor: Actor, patient: bytes, at_ms: int
+) -> Iterator[int | None]:
     """Yields sample record times for testing whether `actor` may read any of a patient's records.
 
-    A consent can be limited to records written in a data period, so this yields None (any time) and
-    then the start of each such period.
+    A consent can be limited to records written in a data period, so this yields None (any time),
+    then 0 and the start and end of each such period. Block time `at_ms` replaces a later end.
     """
     yield None
-    for consent in _consents(state, actor, patient):
-        if consent.data_period is not None:
-            yield consent.data_period.start_ms
+    for each in same_person(state, patient):
+        for period in filter(None, (it.data_period for it in _consents(state, actor, each))):
+            yield from (0, period.start_ms, min(period.end_ms, at_ms))
 
 
 def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[ConsentEntry]:

@@ -12,6 +12,7 @@ from ledger.access import care_relationships
 from ledger.access.care_relationships import may_know_of
 from ledger.access.decision import Target, decide
 from ledger.actions import Action
+from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.fields import Period
 from ledger.state import decoded
 from tests.ledger.consent_harness import (
@@ -90,3 +91,11 @@ def test_decision_count_is_independent_of_category_count(monkeypatch: pytest.Mon
         counts.append(len(asked))
         asked.clear()
     assert counts[0] == counts[1] > 0
+
+
+@pytest.mark.parametrize("period", [PAST, Period(START_MS, 2 * START_MS)])
+def test_denial_of_one_period_does_not_hide_the_patient(period: Period) -> None:
+    harness = anna()
+    denial = grant(consent_of("anna", "hospital-b", "no"), "deny", data_period=period)
+    assert harness.submit("anna", grant(consent_of("anna", "hospital-b")), denial) == OK
+    assert may_know_of(harness.state, person("doctor-b"), ANNA, harness.timestamp_ms)
