@@ -137,5 +137,5 @@ def _must_review(state: StateReader, member: str, patient: bytes) -> bool:
         and reviewer_of(view, entry.reviewer, entry.organization) is None
         and acting_for(view, entry.organization) != member
         and treats_patients(view, member)
-        for _, entry in EMERGENCY.page(view, patient, _PAGE)
+        for _, entry in EMERGENCY.scan(view, patient)
     )

@@ -99,3 +99,17 @@ def test_denial_of_one_period_does_not_hide_the_patient(period: Period) -> None:
     denial = grant(consent_of("anna", "hospital-b", "no"), "deny", data_period=period)
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b")), denial) == OK
     assert may_know_of(harness.state, person("doctor-b"), ANNA, harness.timestamp_ms)
+
+
+def test_reviewed_emergencies_do_not_hide_the_patient_from_a_reviewer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Clinicians choose the ids of their emergencies, and so the order in which they are stored."""
+    monkeypatch.setattr(care_relationships, "_PAGE", 1)
+    harness = anna()
+    first, last = sorted(map(emergency, ("fall", "crash")), key=lambda each: each.emergency)
+    assert harness.submit("doctor-a", first, EmergencyClose(first.emergency)) == OK
+    assert harness.submit("auditor-b", EmergencyReview(first.emergency, "justified", None)) == OK
+    assert not may_know_of(harness.state, person("auditor-b"), ANNA, harness.timestamp_ms)
+    assert harness.submit("doctor-a", last) == OK
+    assert may_know_of(harness.state, person("auditor-b"), ANNA, harness.timestamp_ms)
