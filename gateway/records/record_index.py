@@ -243,7 +243,7 @@ class RecordIndex:
     ) -> list[Opened | ReadError]:
         """Decrypts this organization's own records, given as (record ID, version number or None for
         the latest). The reads are neither authorized nor logged, so the content must not be
-        disclosed to anyone. Raises `Busy` if a key or content is temporarily unavailable."""
+        disclosed to anyone. Raises `Busy` or `Unavailable` if this node lacks a key or content."""
         state, key_of = self._backend.store.state, cache(self._key)
 
         def entry_of(record: bytes, version: int | None) -> RecordEntry:
@@ -260,6 +260,8 @@ class RecordIndex:
                 return Unreadable("record.no_key")
             try:
                 parts = self._contents.open(Sealed(record, entry, key))
+            except Unavailable:
+                raise
             except ReadError as error:
                 return error
             return Opened(record, entry, key.name, *parts, None, None)

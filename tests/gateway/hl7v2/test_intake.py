@@ -22,6 +22,7 @@ from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
 from gateway.records import index_status, patient_repairs, record_index_follower
+from ledger import queries
 from ledger.access import decision, patient_queries
 from ledger.access.task_queries import identity_changes, identity_changes_open
 from ledger.ids import new_case_id
@@ -608,6 +609,21 @@ async def test_resend_after_a_lost_database_does_not_undo_an_edit(ward: Ward, wh
     await ward.accept(adt("A02", 5, pid(name="Bell^Anna"), "V1", ward="East"), again)
     (visit,) = await ward.stored("Encounter")
     assert (visit["location"][0]["location"]["display"], await values(ward)) == ("East", ["1"])
+
+
+async def test_late_message_waits_for_the_version_that_an_edit_replaced(ward: Ward) -> None:
+    await ward.accept(oru(1, pid(), "O1", K="1"))
+    hospital = ward.harness.a
+    (found,) = (await hospital.get("/Observation", who="service")).resources
+    path, edited = f"/Observation/{found['id']}", found | {"valueString": "2"}
+    assert (await hospital.put(path, edited, headers={"If-Match": 'W/"1"'})).status == 200
+    first = queries.record_version(ward.state, bytes.fromhex(found["id"]), 1)
+    assert first is not None
+    assert first.content is not None
+    ward.harness.solo.attachments._unlist([first.content.ciphertext], marker=None)
+    with pytest.raises(Busy):
+        await ward.send(oru(1, pid(), "O1", K="1").replace(b"|1|P|", b"|2|P|"))
+    assert await values(ward) == ["2"]
 
 
 @pytest.mark.parametrize("first", ["pending", "lost", "committed"])
