@@ -1,11 +1,9 @@
 """Queries about parameters, members, principals, categories and records."""
 
-from typing import Final
-
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
 from ledger.governance.succession import acting_for
-from ledger.ids import organization_owner
+from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import valid_keys
 from ledger.schema.consortium import ACTIVATION, HIGHEST_PARAMETERS, ActivationEntry
 from ledger.schema.identity import (
@@ -22,8 +20,6 @@ from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION, CategoryEntry
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, FormerMemberEntry
 from ledger.schema.table import number_bytes
 from ledger.state import EntryReader, StateReader, decoded
-
-_ID_BYTES: Final = 16
 
 
 def parameters(state: StateReader) -> Parameters:
@@ -140,7 +136,7 @@ def categories_of(
     """Returns up to `limit` categories of `owner` as sorted (category, author, entry) tuples. To
     get the next page, pass the last (category, author) pair as `after`."""
     page = CATEGORY.page(state, owner, limit, b"".join(after or ()))
-    return tuple((key[:_ID_BYTES], key[_ID_BYTES:], entry) for key, entry in page)
+    return tuple((key[:OWNER_BYTES], key[OWNER_BYTES:], entry) for key, entry in page)
 
 
 def record(state: StateReader, record: bytes) -> RecordEntry | None:

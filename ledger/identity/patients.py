@@ -3,18 +3,13 @@
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.authority import organization_of
 from ledger.governance.succession import acting_for
 from ledger.identity.principals import check_new
 from ledger.identity.proxies import check_registered
 from ledger.records.scopes import note_opening
 from ledger.request import Request
-from ledger.schema.identity import (
-    ORGANIZATION,
-    OWNER,
-    PRINCIPAL,
-    PatientRegister,
-    PrincipalEntry,
-)
+from ledger.schema.identity import OWNER, PRINCIPAL, PatientRegister, PrincipalEntry
 from ledger.schema.record import CATEGORY, CategoryEntry
 from ledger.state import EntryReader
 
@@ -27,7 +22,8 @@ FIRST_EPOCH: Final = 0
 
 def register(request: Request, action: PatientRegister) -> None:
     """Adds a patient and their first category, in which the registering organization can write."""
-    _check_registrar(request)
+    if organization_of(request.state, request.member).role not in REGISTRAR_ROLES:
+        raise Rejected("patient.not_registrar", "patient")
     check_new(request.state, action.patient, "patient")
     entry = PrincipalEntry(request.principal.organization, "patient", (), None)
     request.registered = action.patient
@@ -35,14 +31,6 @@ def register(request: Request, action: PatientRegister) -> None:
     key = CATEGORY.key(action.patient, action.category, request.author)
     request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals, request.sender))
     note_opening(request, action.patient, action.category, action.seals)
-
-
-def _check_registrar(request: Request) -> None:
-    sender = request.principal
-    organization = ORGANIZATION.get(request.state, sender.organization)
-    assert organization is not None, "a principal's organization is missing from the state"
-    if organization.role not in REGISTRAR_ROLES:
-        raise Rejected("patient.not_registrar", "patient")
 
 
 def check_hospital(state: EntryReader, sender: PrincipalEntry, patient: bytes) -> None:
