@@ -115,7 +115,8 @@ def is_organization_suspended(state: EntryReader, member: str) -> bool:
 def check_may_sign(
     request: Request, actions: Sequence[Action], approvals: Sequence[Approval]
 ) -> None:
-    """Rejects a transaction signed or co-signed for a suspended organization or a former member."""
+    """Rejects a transaction signed or co-signed for a suspended organization or a former member,
+    or sent by staff whose keys a restore has blocked."""
     # Signatures are checked against the state before the block, which may contain a restore.
     if is_blocked(request.state, request.principal):
         raise Rejected("principal.blocked", "sender")

@@ -43,8 +43,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "access.local_log_broken": Explanation(
             (
-                "An access made while there was no quorum does not follow the last committed line "
-                "of the organization's local access log."
+                "A read from the organization's local log does not follow the last committed line "
+                "of that log, or does not match its own hash."
             ),
             "Check whether the local log was modified, and commit all of its lines in order.",
         ),
@@ -90,8 +90,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "approval.missing": Explanation(
             (
-                "The transaction must be co-signed by the owner of a new key or by the proxy "
-                "being appointed."
+                "The transaction must be co-signed by the owner of a new key, the proxy being "
+                "appointed, or the privacy officer who approves an identity change."
             ),
             "Add an approval from that principal. For a new key, sign it with that key.",
         ),
@@ -367,8 +367,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Fetch the current epoch and submit again.",
         ),
         "lease.needs_wallet": Explanation(
-            "This action needs a wallet, because it sets a key that would outlast a leased one.",
-            "Ask an administrator to sign with their wallet.",
+            "This action cannot be signed with the short-lived key of a staff session.",
+            "Ask a colleague of the same kind, such as an administrator, to sign with a wallet.",
         ),
         "lease.not_delegated": Explanation(
             "No administrator has allowed this service to sign in staff of this kind.",
@@ -404,8 +404,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Use the id of the patient they were merged into.",
         ),
         "patient.not_registrar": Explanation(
-            ("Only the gateway of a hospital or clinic can register patients."),
-            "Send the transaction as a principal with that role.",
+            "Only the gateway of a hospital or clinic can register patients.",
+            "Ask the patient's hospital or clinic to register them.",
         ),
         "patient.not_sender": Explanation(
             "Only the patient or one of the patient's proxies can send this action.",

@@ -87,7 +87,7 @@ def new_case_id(patient: bytes, random: bytes) -> bytes:
 
 
 def new_consent_id(patient: bytes, grantee: bytes, random: bytes) -> bytes:
-    """Returns a new consent id. `grantee` is a clinician's id or an organization's owner id."""
+    """Returns a new consent id. `grantee` is a clinician's or app's id, or a member's owner id."""
     assert len(grantee) == OWNER_BYTES
     return patient + grantee + random
 

@@ -199,7 +199,7 @@ class RecordIndex:
             yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
-        """Maps each of `records` that is indexed to its index entry. Does not check permissions."""
+        """Maps each of `records` that is indexed to its type and version. Checks no permissions."""
         with self._reading() as rows:
             return self._index.known(rows, records)
 
@@ -567,8 +567,8 @@ def _listing(state: DecodedState, item: IndexItem, entry: Entry | None) -> Searc
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
-    """Returns a record's versions up to number `last`, leaving out those from before the record
-    moved into `category`. A reader of that category may not be permitted to see them."""
+    """Returns a record's latest versions up to number `last`, newest first. Leaves out those from
+    before it moved into `category`, which a reader of that category may not be permitted to see."""
     count = min(last, HISTORY_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):

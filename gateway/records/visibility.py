@@ -146,8 +146,9 @@ class RowFilter:
     """The SQL filter that restricts a search to the index rows that one requester may see.
 
     `purpose` is the purpose of use as one bit of a mask, or 0 to hide everything. `reader` is the
-    requester's number in the permission tables, or 0 if no consent names them. `incomplete` is true
-    if some records are hidden because their permissions have not been computed yet.
+    requester's number in the permission tables, or 0 if no consent names them. `withholds` is true
+    if the index still has erased or moved records, which must be hidden. `incomplete` is true if
+    some records are hidden because their permissions have not been computed yet.
     """
 
     purpose: int

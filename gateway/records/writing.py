@@ -269,10 +269,10 @@ class RecordWriter:
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
         It runs in a thread, and is called again if a key is rotated before the commit. Missing
-        categories are created in a separate transaction first. If this one has room for one more
-        action per destination, set `has_room` to create patients' built-in categories, such as the
-        emergency summary, in it instead. Raises `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum`
-        (after which the write may still be committed).
+        categories are created in a separate transaction first. Set `has_room` if the records' own
+        transaction can take one more action per destination. It then creates patients' built-in
+        categories, such as the emergency summary, itself. Raises `Rejected`, `InvalidMessage`,
+        `Busy` or `NoQuorum` (after which the write may still be committed).
         """
 
         def attributed(draft: Draft) -> T:

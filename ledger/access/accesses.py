@@ -164,8 +164,8 @@ class Claim(Protocol):
 
 
 def log(request: Request, action: AccessLog) -> None:
-    """Logs a read that is about to happen. Rejects it unless the grounds that the reader claims
-    (the `basis`, such as a consent) permit it."""
+    """Logs a read that is about to happen, or one from a node's local log. Rejects it unless the
+    grounds that the reader claims (the `basis`, such as a consent) permit it."""
     patient = owner_of(action.access)
     actor = _actor(request, action)
     check_registered(request.state, patient, "access")
@@ -371,7 +371,7 @@ def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
         raise Rejected("access.local_log_broken", "deferred.previous")
-    # The hash of merged lines cannot be recomputed. The gateway compares it with its own file.
+    # One action can stand for several repeated reads, so only the gateway can check its hash.
     is_merged = deferred.repeats is not None
     if not is_merged and (deferred.lines, deferred.head) != (
         1,

@@ -1,6 +1,7 @@
 """The format of a node's local log: reads that happen first and are committed to the chain later.
 
 Each line's hash covers the previous one, so the ledger detects a changed, omitted or inserted line.
+Only the gateway can check the hashes of repeated reads, because one action stands for several.
 """
 
 from hashlib import sha256

@@ -31,8 +31,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "handover.not_party": Explanation(
             (
-                "Only an administrator or service of the departing member can offer its keys, and "
-                "only one of the successor can accept them."
+                "Only the departing member can offer its keys, and only its successor can accept "
+                "them. The sender must be an administrator or the gateway."
             ),
             "Send the transaction with the service wallet of that member.",
         ),
@@ -44,7 +44,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "node.certificate_taken": Explanation(
-            "Another node already uses this certificate, or a proposal has reserved it.",
+            "Another node already uses this TLS certificate.",
             "Use a new certificate from medlock init or medlock node rotate-certificate.",
         ),
         "node.changes_reserved": Explanation(

@@ -49,8 +49,8 @@ OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
     RulesActivate: (RulesCancel,),
     RulesCancel: (RulesActivate,),
 }
-"""Maps each type of proposal to the other types that end it by passing for the same member or rules
-version. A passed proposal of the same type also ends it, and is not listed."""
+"""Maps each type of proposal to the other types that end it by passing for the same member, or for
+any rules version. A passed proposal of the same type also ends it, and is not listed."""
 
 
 def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:

@@ -56,7 +56,7 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
 
 
 def check_admissible(state: Overlay, member: Member, field: str) -> None:
-    """Rejects a new member if its ids or node keys are taken, or if the consortium is full."""
+    """Rejects a new member if its ids, GS1 prefixes or node keys are taken, or there is no room."""
     check_joining(state, member, field)
     check_prefixes(state, member.id, member.gs1_prefixes, field)
     if member.node is not None:

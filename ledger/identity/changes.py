@@ -166,8 +166,7 @@ def _is_officer(state: EntryReader, staff: PrincipalEntry, entry: IdentityChange
 
 
 def _start(request: Request, change: bytes, entry: IdentityChangeEntry) -> IdentityChangeEntry:
-    """Starts the waiting period of an approved identity change, or completes it if it needs
-    none."""
+    """Starts an approved identity change's waiting period, or completes a change without one."""
     if entry.kind != "first_keys":
         needs_wait = not _all_agree(request.state, entry)
     elif needs_wait := request.registered != entry.patients[0]:
@@ -254,8 +253,7 @@ def cancel(request: Request, action: IdentityCancel) -> None:
 
 
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
-    """Returns True if `person` may object to an identity change, as the patient or their
-    guardian."""
+    """Returns True if `person` may object to an identity change, as `patient` or a guardian."""
     entry = APPOINTMENT.get(state, patient, person)
     return person == patient or (entry is not None and entry.guardian and is_active(entry, at_ms))
 

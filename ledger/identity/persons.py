@@ -157,7 +157,7 @@ def check_not_joined(state: EntryReader, patient: bytes, field: str) -> None:
 
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
-    """Returns the links that record the patient's merges with and separations from other ids."""
+    """Returns the links that record the patient's merges, separations and joins."""
     entry = PATIENT_LINKS.get(state, patient)
     return () if entry is None else entry.links
 

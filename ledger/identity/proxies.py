@@ -60,7 +60,7 @@ def store_appointment(
 
 def check_provisional_limit(request: Request, patient: bytes, field: str) -> None:
     """Rejects another consent or proxy if the patient's keys are provisional and the patient
-    already has `PROVISIONAL_GRANTS_MAX` consents and proxies in total."""
+    already has `PROVISIONAL_GRANTS_MAX` consents and proxies, including former proxies."""
     state = request.state
     if check_registered(state, patient, field).provisional:
         listed = state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)

@@ -9,9 +9,9 @@ from ledger.explanation import Explanation
 RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
         "identity.denied": Explanation(
-            "A patient concerned has denied access to the person who proposed this identity "
-            "change.",
-            "Ask a colleague or an administrator to propose the change.",
+            "A patient concerned has denied access to the proposer or the approver of this "
+            "identity change.",
+            "Ask staff whom the patient has not denied to propose and approve the change.",
         ),
         "identity.exists": Explanation(
             "An identity change with this id already exists.",
@@ -48,8 +48,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Wait. The hospital's gateway completes an approved change automatically.",
         ),
         "identity.not_hospital": Explanation(
-            "Only an administrator, clinician or service of the hospital that registered the "
-            "patients can change their keys, or merge or separate them.",
+            "Only an administrator, clinician or gateway of the hospital that registered the "
+            "patients can change their keys, or merge, separate or join them.",
             "Refer the patient to that hospital.",
         ),
         "identity.not_judge": Explanation(
@@ -119,7 +119,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "If the keys are lost, start a recovery with medlock recovery open.",
         ),
         "patient.has_no_keys": Explanation(
-            "The patient has never had keys, so there is nothing to recover.",
+            "The patient has no keys, so there is nothing to recover.",
             "Set up their first keys with medlock patient activate.",
         ),
         "patient.join_has_keys": Explanation(

@@ -26,13 +26,13 @@ from ledger.state import EntryReader
 
 INTERVAL_MS_MIN: Final = 3_600_000
 """The minimum time between replacements of a member's encryption key. Each one forces all authors
-to replace their category keys, so one in every block would stop everyone from writing."""
+to replace their category keys, so a replacement in every block would stop all writing."""
 
 _NONE: Final = RekeyingsEntry(())
 
 
 def rekeyings(state: EntryReader) -> RekeyingsEntry:
-    """Returns the time at which each member last replaced its encryption key."""
+    """Returns the time at which each member last replaced its encryption key or left."""
     return state.read(REKEYINGS.prefix, REKEYINGS) or _NONE
 
 

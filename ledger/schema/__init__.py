@@ -5,6 +5,6 @@ tables (`ledger.schema.table`). Indexes are either tables too or follow from key
 proofs cover them. Field types declare their own limits; checks that need the state are in the other
 `ledger` packages. The docstrings here are the source of the generated reference.
 
-No field contains clinical content or free text. Both are stored in encrypted attachments, which
-actions reference by the hash of the ciphertext.
+No field contains clinical content or free text about a patient. Both are stored in encrypted
+attachments, which actions reference by the hash of the ciphertext.
 """

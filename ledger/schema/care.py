@@ -190,7 +190,7 @@ class EmergencyEntry(Record, frozen=True):
 
 
 class CaseEntry(Record, frozen=True):
-    """An index entry that points to an emergency, an erasure or a legal hold."""
+    """An index entry that points to an emergency, erasure, legal hold or identity change."""
 
     case: CaseId
 

@@ -52,9 +52,9 @@ class ProxyKeys(Record, frozen=True):
 class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
     """Authorizes `proxy` to act for a patient.
 
-    `keys` is required if the proxy is not already a patient or a proxy. `powers` lists the
+    `keys` is given if, and only if, the proxy is not yet a patient or a proxy. `powers` lists the
     permissions, and `categories` limits them (empty means all). By default the appointment starts
-    with this block and lasts until revoked. A `guardian` may object to a key recovery.
+    with this block and lasts until revoked. A `guardian` may object to an identity change.
 
     Sender: the patient. The proxy co-signs.
     """

@@ -31,7 +31,7 @@ Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash of a record id. Only holders of the record's key can tell which record it is."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
-"""A consent's id: the patient's id, the clinician's or organization's id, and 16 random bytes."""
+"""A consent's id: the patient's id, the grantee's id, and 16 random bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """The id of an access request, access, emergency, care plan, erasure or legal hold: the patient's

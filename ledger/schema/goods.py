@@ -590,7 +590,7 @@ class ShareEntry(Record, frozen=True):
 
 
 _BINDING: Final[KeyFormat[bool]] = KeyFormat(
-    ("binding", "b (binding) or s (statement)", lambda binding: b"b" if binding else b"s")
+    ("binding", "b (binding) or s (non-binding)", lambda binding: b"b" if binding else b"s")
 )
 
 PARTY: Final = Table("party/", PartyEntry, text("GLN"))

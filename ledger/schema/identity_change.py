@@ -2,8 +2,8 @@
 
 `patient.activate`, `recovery.open`, `patient.merge`, `patient.separate` and `patient.join` only
 propose a change. In each of them, `change` is a new id that begins with the id of the patient, and
-`actor` is the clinician or administrator who proposes: the sender, or the colleague for whom a
-service signs.
+`actor` is the clinician or administrator who proposes: the sender, or the colleague for whom the
+gateway signs.
 """
 
 from typing import Annotated, Final, Literal, TypeAlias
@@ -54,7 +54,7 @@ class IdentityApprove(Record, frozen=True, tag="identity.approve"):
     `officer` is a privacy officer with a wallet, of the patient's hospital or of a regulator. The
     change takes effect at once if it needs no waiting period.
 
-    Sender: the officer, or staff of the hospital with the officer as a co-signer.
+    Sender: the officer, or any staff except devices, with the officer as a co-signer.
     """
 
     change: CaseId
@@ -65,7 +65,7 @@ class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
     """Objects to an identity change, or withdraws it.
 
     Sender: a patient concerned or their guardian (to object), or the proposer or a privacy officer
-    (to withdraw). Any staff of the hospital can withdraw a change that is no longer permitted.
+    (to withdraw). The hospital's staff can withdraw a change that is no longer permitted.
 
     To withdraw a patient's provisional keys, two people must each send this action: a privacy
     officer, and another officer or a clinician or administrator of the hospital.

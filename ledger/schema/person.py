@@ -17,7 +17,7 @@ MovedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=MOVED_RECORDS_MAX
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
     """Proposes a merge of the patient into `into`, which is another id of the same person.
 
-    `actor` is the proposer, or None if a service sends the merge for the hospital's admission feed.
+    `actor` is the proposer, or None if the gateway sends the merge for an admission feed.
     Such a merge takes effect at once if none of the patients involved has keys. Otherwise it is
     only proposed.
 
@@ -67,7 +67,7 @@ class RecordMove(Record, frozen=True, tag="record.move"):
 PersonAction: TypeAlias = PatientMerge | PatientSeparate | RecordMove
 
 LINKS_MAX: Final = 16
-"""The maximum number of other ids that one patient can be merged with or separated from."""
+"""The maximum number of other ids to which merges, separations and joins can link one patient."""
 
 LinkKind = Literal["replaced-by", "replaces", "separated", "joined"]
 """How two patient ids are related. The first two values come from FHIR's Patient.link. Only the id

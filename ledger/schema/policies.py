@@ -51,7 +51,7 @@ class Policies(Record, frozen=True):
 
 class VotingRules(Record, frozen=True):
     """The voting rules. A proposal needs more than `numerator`/`denominator` of the eligible
-    members, and stays open for `proposal_ms` of block time."""
+    members and more than half of all members. It stays open for `proposal_ms` of block time."""
 
     numerator: Positive = 2
     denominator: Positive = 3

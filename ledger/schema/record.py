@@ -28,7 +28,7 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
 class RecordPut(Record, frozen=True, tag="record.put"):
     """Creates version 1 of a record, under the current epoch of the author's category key.
 
-    `actor` is the staff member for whom a service writes, or None if the sender writes for itself.
+    `actor` is the staff member for whom the gateway writes, or None if the sender is the writer.
 
     Sender: a service, or a patient for self-reports.
     """
@@ -44,7 +44,7 @@ class RecordPut(Record, frozen=True, tag="record.put"):
 class RecordAmend(Record, frozen=True, tag="record.amend"):
     """Adds the next version of a record. `version` must be the current version plus one.
 
-    `actor`, the staff member for whom a service acts, must be allowed to read the record for
+    `actor`, the staff member for whom the gateway acts, must be allowed to read the record for
     treatment.
 
     Sender: a service of the author, or the patient for self-reports.
@@ -62,7 +62,7 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
 class RecordRetract(Record, frozen=True, tag="record.retract"):
     """Marks a record as entered in error. The retraction is its last version.
 
-    `actor`, the staff member for whom a service acts, must be allowed to read the record for
+    `actor`, the staff member for whom the gateway acts, must be allowed to read the record for
     treatment.
 
     Sender: a service of the author, or the patient for self-reports.
@@ -147,8 +147,8 @@ class RecordEntry(Record, frozen=True):
     """One version of a record.
 
     `organization` is the author, or None for a patient's self-report. `actor` wrote this version.
-    `signer`, who is the actor or a service acting for them, sent it in `transaction` at block time
-    `timestamp_ms`. A version without `content` is a retraction.
+    `signer`, who is the actor or the gateway acting for them, sent it in `transaction` at block
+    time `timestamp_ms`. A version without `content` is a retraction.
     """
 
     version: Version
@@ -229,7 +229,7 @@ SCOPE: Final = Table("scope/", ScopeEntry, binary("patient"))
 EPOCH: Final = Table(
     "epoch/", EpochEntry, binary("owner") + binary("category") + binary("author") + uint32("epoch")
 )
-"""The epochs of each category key. Epoch 0 is stored only after a rotation or revocation."""
+"""The epochs of each category key. Epoch 0 may be absent until the key is first rotated."""
 RELEASE: Final = Table(
     "release/",
     ReleaseEntry,

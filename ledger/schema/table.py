@@ -98,8 +98,7 @@ class Table(Codec[E], Generic[E, *Parts]):
         return self.prefix_for
 
     def prefix_for(self, *leading: bytes | str | int) -> bytes:
-        """Returns the prefix shared by this table's keys whose first parts have the given
-        values."""
+        """Returns the prefix shared by this table's keys whose first parts are `leading`."""
         return self.prefix + b"".join(map(call, self._encoders, leading))
 
     def get(self, state: EntryReader, *parts: *Parts) -> E | None:

@@ -18,8 +18,7 @@ def millionths(amount: Amount) -> int:
 
 
 def amount_of(count: int, unit: str) -> Amount | None:
-    """Converts `count` millionths of `unit` to an `Amount` without trailing zeros, or None for
-    0."""
+    """Converts `count` millionths of `unit` to an `Amount` in canonical form, or None for 0."""
     if count == 0:
         return None
     mantissa, exponent = count, EXPONENT_MIN

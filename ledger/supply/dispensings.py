@@ -21,7 +21,7 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Indexes the current event as a dispensing of every lot in `given`, so that recalls find it.
+    """Indexes the current event as a dispensing or export of every lot in `given`, for recalls.
 
     `given` is empty if the event dispensed a container with unknown contents. The event is then
     indexed under `ANY_GOODS`, which every recall searches.
@@ -32,7 +32,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
-    """Removes the reversed event `number` from the dispensing index, for each lot in `given`."""
+    """Removes the reversed event `number` as a dispensing or export of the lots in `given`."""
     index = EXPORT if context.rule.effect == "ship" else DISPENSING
     # A non-binding event may have named goods that were commissioned only later.
     for item_class in (*given.classes(), *map(wider_class, given.classes()), ANY_GOODS):
