@@ -77,11 +77,11 @@ class NodeBackend:
         )
         outcomes: list[bytes | Exception] = []
         fresh: list[bytes] = []
-        for (_, attachments), entry in zip(submissions, known, strict=True):
+        for entry in known:
             if entry is not None:
                 outcomes.append(entry.id)
                 continue
-            outcomes.append(self._add_to_mempool(next(admitted), attachments, fresh))
+            outcomes.append(self._add_to_mempool(next(admitted), fresh))
         if fresh:
             node.gossip.spread(fresh)
             node.work_arrived()
@@ -94,12 +94,7 @@ class NodeBackend:
         if self._node.parts.mempool.backlog(self.me) >= backlog:
             await self._node.waiting.next_height(BACKLOG_S)
 
-    def _add_to_mempool(
-        self,
-        outcome: Outcome,
-        attachments: Sequence[bytes],
-        fresh: list[bytes],
-    ) -> bytes | Exception:
+    def _add_to_mempool(self, outcome: Outcome, fresh: list[bytes]) -> bytes | Exception:
         parts = self._node.parts
         if isinstance(outcome, OnChain):
             return outcome.transaction_id
@@ -115,14 +110,12 @@ class NodeBackend:
         if isinstance(outcome, InvalidMessage | Rejected | Busy):
             parts.metrics.refused.labels(code=outcome.code).inc()
             return outcome
-        inline = tuple(attachments)
-        complete = len(inline) == len(outcome.prepared.transaction.attachments)
         entry = Entry(
             outcome.prepared,
             outcome.key,
             outcome.member,
             parts.clock.monotonic_s(),
-            inline if complete else None,
+            outcome.inline,
             is_own=True,
         )
         try:

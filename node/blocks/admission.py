@@ -70,13 +70,15 @@ class Offered(Value, frozen=True):
 
 class Admitted(Value, frozen=True):
     """A transaction that passed admission. Its sender belongs to `member` and signed with `key`.
-    `kept` lists the attachments that were just stored, and `missing` those that this node lacks."""
+    `kept` lists the attachments that were just stored, and `missing` those that this node lacks.
+    `inline` has the content of all its attachments, or is None if any was not sent with it."""
 
     prepared: Prepared
     key: bytes
     member: str
     kept: tuple[bytes, ...]
     missing: tuple[bytes, ...]
+    inline: tuple[bytes, ...] | None
 
 
 class _Decoded(Value, frozen=True):
@@ -323,8 +325,10 @@ class Admission:
             if self._attachments.committed([digest for digest in kept if digest not in fresh]):
                 return self._repeated(validated.prepared)
             kept = tuple([digest for digest in kept if digest in fresh])
+        is_complete = len(validated.inline) == len(validated.prepared.transaction.attachments)
+        inline = tuple(validated.inline.values()) if is_complete else None
         return Admitted(
-            validated.prepared, validated.key, validated.member, kept, validated.missing
+            validated.prepared, validated.key, validated.member, kept, validated.missing, inline
         )
 
     def _store_separately(self, validated: _Validated) -> Outcome:

@@ -5,7 +5,6 @@ and reproduced the header's Merkle roots by executing the block (rule 3 of docs/
 engine syncs the attachments to disk together with the vote record.
 """
 
-import contextlib
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from hashlib import sha256
@@ -175,12 +174,11 @@ class Proposals:
         entries: Sequence[Entry],
         timestamp_ms: int,
     ) -> tuple[Executed, list[Entry]]:
-        self._restore_attachments(entries)
-        reusing = self._reusing_attachments(entries)
-        entries = [entry for entry in entries if entry not in reusing]
+        unusable = self._restore_attachments(entries) + self._reusing_attachments(entries)
+        entries = [entry for entry in entries if entry not in unusable]
         with self._metrics.execution.time():
             executed, stale = self._executor.build(tip, validators, entries, timestamp_ms, self._me)
-        return executed, stale + reusing
+        return executed, stale + unusable
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
         """Returns the seconds that this node spent on the block just decided, and records them for
@@ -318,16 +316,21 @@ class Proposals:
         if missing:
             await self._fetch_attachments(entries, missing)
 
-    def _restore_attachments(self, entries: Sequence[Entry]) -> None:
+    def _restore_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
         """Stores the inline attachments of these mempool `entries` again if they were deleted,
-        which happens when a block rejects another transaction that refers to them."""
+        which happens when a block rejects another transaction that refers to them. Returns the
+        entries for which that fails, since no validator could vote for a block with them."""
+        failed = []
         for entry in entries:
             if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue
             account = account_of(entry.member, entry.prepared.transaction.sender)
             inline = {sha256(raw).digest(): raw for raw in entry.inline}
-            with contextlib.suppress(AttachmentErased, QuotaExceeded):
+            try:
                 self._attachments.put_many(inline.items(), dict.fromkeys(inline, account))
+            except (AttachmentErased, QuotaExceeded):
+                failed.append(entry)
+        return failed
 
     def _reusing_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
         """Returns the mempool `entries` that refer to an attachment that is already committed.

@@ -312,10 +312,10 @@ class Gossip:
         outcomes = await self._admission.run(self._workers, offered, parameters, strict=False)
         arrived: list[bytes] = []
         now_s = self._clock.monotonic_s()
-        for (member, item, _), outcome in zip(batch, outcomes, strict=True):
+        for (member, _, _), outcome in zip(batch, outcomes, strict=True):
             match outcome:
                 case Admitted():
-                    if self._add_to_mempool(item, outcome, now_s):
+                    if self._add_to_mempool(outcome, now_s):
                         arrived.append(outcome.prepared.id)
                         self._forward(outcome.prepared.id, member)
                 case OnChain():
@@ -336,11 +336,10 @@ class Gossip:
         if error.code not in HARMLESS and not may_differ:
             self._mesh.penalize(member, FAULT_POINTS, error.code)
 
-    def _add_to_mempool(self, item: TransactionItem, admitted: Admitted, now_s: float) -> bool:
+    def _add_to_mempool(self, admitted: Admitted, now_s: float) -> bool:
         if admitted.prepared.id in self._mempool:
             return False
-        inline = item.attachments if not admitted.missing else None
-        entry = Entry(admitted.prepared, admitted.key, admitted.member, now_s, inline)
+        entry = Entry(admitted.prepared, admitted.key, admitted.member, now_s, admitted.inline)
         try:
             self._mempool.add(entry)
         except (Busy, InvalidMessage) as error:

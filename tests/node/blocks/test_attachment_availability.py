@@ -6,6 +6,7 @@ import threading
 from collections.abc import Sequence
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,6 +24,8 @@ from node.blocks.admission import Offered
 from node.blocks.execution import Executed, InvalidBlock
 from node.blocks.mempool import Entry, Mempool, MempoolLimits
 from node.member import MemberNode
+from p2p.wire import TransactionBatch, TransactionItem
+from storage.errors import QuotaExceeded
 from storage.packs import Location
 from tests.node.cluster import NAMES, Cluster, cluster
 from tests.support import campaign
@@ -208,6 +211,48 @@ async def test_attachments_of_a_rejected_transaction_can_be_used_by_the_next(
             "category.already_open",
             "ok",
         ]
+
+
+async def test_transaction_whose_uploaded_attachment_was_dropped_does_not_halt_the_chain(
+    tmp_path: Path,
+) -> None:
+    """Two gossiped transactions name one uploaded attachment. The first is rejected, so every node
+    drops the attachment, and no validator could vote for a block with the second."""
+    async with cluster(tmp_path) as four:
+        assert (await committed(four, "hospital-a", naming(four, "hospital-a", 1, b"a"), b"a")).ok
+        both = naming(four, "hospital-a", 1, SEALS), naming(four, "hospital-a", 2, SEALS)
+        batch = TransactionBatch(tuple(TransactionItem(raw, ()) for raw in both))
+        await four.stop("wholesaler")
+        for each in four.nodes.values():
+            each.node.parts.attachments.put(DIGEST, SEALS)
+            each.node.gossip.offered("wholesaler", batch)
+        place = await four.nodes["hospital-a"].backend.committed(SIGNED.decode(both[0]).id, 10)
+        assert place is not None
+        assert place.result.code == "category.already_open"
+        assert (await committed(four, "hospital-b", four.transaction("hospital-b"))).ok
+
+
+async def test_attachment_sent_twice_does_not_stand_in_for_another(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as four:
+        one = four.nodes["hospital-b"]
+        one.node.parts.attachments.put(DIGEST, SEALS)
+        await one.backend.submit(naming(four, "hospital-b", 1, SEALS, b"b"), (b"b", b"b"))
+        one.node.parts.attachments.drop([DIGEST])
+        assert not one.node.has_work()
+
+
+async def test_transaction_whose_attachment_cannot_be_stored_again_is_not_proposed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The attachment was dropped, and the sender has since used up its quota."""
+    async with cluster(tmp_path) as four:
+        node = four.nodes["hospital-b"].node
+        waiting = entry(four, four.sealed(SEALS))
+        waiting.inline = (SEALS,)
+        node.parts.mempool.add(waiting)
+        monkeypatch.setattr(node.parts.attachments, "put_many", Mock(side_effect=QuotaExceeded))
+        assert await node.build(empty_allowed=False) is None
+        assert not node.has_work()
 
 
 async def test_restart_repairs_a_crash_before_attachments_were_marked_committed(
