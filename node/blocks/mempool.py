@@ -289,6 +289,8 @@ class Mempool:
         self._settled = _Settled()
         self.banned = Seen(BANNED_MAX)
         self._revalidate: Callable[[Prepared], Prepared] | None = None
+        self.on_remove: Callable[[bytes], None] = lambda _: None
+        """Called with the ID of each transaction that leaves the mempool, for any reason."""
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -415,6 +417,7 @@ class Mempool:
             if entry is None:
                 continue
             removed.append(entry)
+            self.on_remove(entry.id)
             self._own.pop(entry.id, None)
             del self._by_raw[entry.prepared.raw]
             parked = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)

@@ -14,6 +14,7 @@ from chain.block import Result
 from chain.errors import InvalidMessage
 from chain.genesis import Parameters
 from chain.transaction import BODY, SIGNED, AttachmentRef, Transaction
+from consensus.censorship import WatchedTransaction
 from consensus.effects import Persist
 from consensus.votes import VoteRecord
 from ledger.actions import ACTION, Action
@@ -169,6 +170,21 @@ async def test_first_of_two_pending_transactions_commits_and_the_other_is_droppe
         await four.height(place.height)
         assert [len(each.node.parts.mempool) for each in four.nodes.values()] == [0] * 4
         assert backend.store.find_transaction(SIGNED.decode(both[1]).id) is None
+
+
+async def test_transaction_that_left_the_mempool_is_no_longer_watched_for_censorship(
+    tmp_path: Path,
+) -> None:
+    """Otherwise the node would suspect every primary of censoring it, until it restarts."""
+    async with cluster(tmp_path) as four:
+        node = four.nodes["hospital-b"].node
+        stale = entry(four, four.transaction())
+        stale.key = b"a key that the sender has replaced"
+        node.parts.mempool.add(stale)
+        node._censorship.watch(WatchedTransaction(stale.id, stale.member, stale.lane, 1, 1, 0.0))
+        assert await node.build(empty_allowed=False) is None
+        assert stale.id not in node.parts.mempool
+        assert stale.id not in node._censorship
 
 
 async def test_attachments_of_a_rejected_transaction_can_be_used_by_the_next(
