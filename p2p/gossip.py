@@ -312,9 +312,6 @@ class Seen:
         self._ids[identifier] = None
         return True
 
-    def discard(self, identifier: bytes) -> None:
-        self._ids.pop(identifier, None)
-
     def __contains__(self, identifier: bytes) -> bool:
         return identifier in self._ids
 

@@ -88,9 +88,6 @@ class Mesh(Protocol):
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         """Queues a frame for every connected peer, and returns those for which that succeeded."""
 
-    def members(self) -> Collection[str]:
-        """Returns the IDs of all other members."""
-
     def connected(self, channel: Channel) -> list[str]:
         """Returns the members that have an open connection of this kind, sorted by ID."""
 

@@ -195,9 +195,6 @@ class Network:
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(m for m in list(self._peers) if self.send(m, channel, kind, payload))
 
-    def members(self) -> Collection[str]:
-        return self._peers.keys()
-
     def connected(self, channel: Channel) -> list[str]:
         return sorted([name for name, it in self._peers.items() if it.links[channel].connection])
 

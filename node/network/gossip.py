@@ -115,7 +115,6 @@ class Gossip:
         self._to_send = asyncio.Event()
         self._retry: asyncio.TimerHandle | None = None
         self._admitting = asyncio.Lock()
-        self.dropped = 0
 
     async def run(self) -> None:
         """Sends, receives and re-offers transactions until canceled."""
@@ -242,8 +241,6 @@ class Gossip:
             if self._queue.put(member, arrival, item.size):
                 self._inbox[item.transaction] = arrival
                 self._arriving.add(arrival.id)
-            else:
-                self.dropped += 1
         if self._inbox:
             self._arrived.set()
 

@@ -120,9 +120,6 @@ class Mesh:
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(name for name in NAMES if self.send(name, channel, kind, payload))
 
-    def members(self) -> Collection[str]:
-        return [peer.member for peer in self.peers()]
-
     def connected(self, channel: Channel) -> list[str]:
         return [peer.member for peer in self.peers() if channel in peer.channels]
 

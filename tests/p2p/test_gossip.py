@@ -233,5 +233,3 @@ def test_seen_remembers_only_the_last_ids():
     assert seen.add(B)
     assert seen.add(C)
     assert (A in seen, B in seen, C in seen, len(seen)) == (False, True, True, 2)
-    seen.discard(C)
-    assert seen.add(C)
