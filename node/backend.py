@@ -93,7 +93,8 @@ class Backend(Protocol):
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
         """Waits for the transaction to commit. Returns None after `timeout_s`.
 
-        Raises the same errors as `submit` if a parameter change invalidates it in the meantime.
+        Raises `InvalidMessage` if it hits a defect or a parameter change invalidates it, and `Busy`
+        if the node is overloaded. If it expires or is evicted from the mempool, the wait times out.
         """
 
     def pending(self, transaction_id: bytes) -> bool:
@@ -113,11 +114,11 @@ class Backend(Protocol):
         """Returns the block at `height` if it is recent enough to be cached, otherwise None."""
 
     def announce(self, attachments: Sequence[bytes]) -> None:
-        """Announces to peers that this node stores the attachments of a transaction that is about
-        to be submitted. Peers fetch them when they receive the transaction."""
+        """Announces to the validators that this node stores the attachments of a transaction that
+        is about to be submitted. They fetch the attachments when they receive the transaction."""
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """Tells peers that they can fetch an uploaded attachment, given its hash and byte size."""
+        """Asks the validators to copy an uploaded attachment, given its hash and byte size."""
 
     async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
         """Fetches, verifies and stores the committed attachments in `hashes` that this node lacks.
@@ -176,5 +177,4 @@ class Backend(Protocol):
         """Drops and blocks connections to `members`. For development only."""
 
     def heal_links(self) -> None:
-        """Allows the peer connections that were blocked to simulate a partition. For development
-        only."""
+        """Allows the connections that `cut_links` has blocked. For development only."""

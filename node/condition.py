@@ -128,7 +128,7 @@ class StuckConsumer(NamedTuple):
 class Facts:
     """The measurements from which a node's readiness is decided.
 
-    `in_reach` counts connected validators, including this node if it is one. `behind_s` is how long
+    `in_reach` counts connected validators, including this node if it votes. `behind_s` is how long
     the node has been behind, or None. `vote_record` is the reason for an abstention, and
     `abstains_until` the height that ends it, once known. `stalled_s` is how long a transaction has
     waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead of this
@@ -178,8 +178,8 @@ def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
 def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
     """Returns how many milliseconds the peers' clocks are ahead of this node's.
 
-    This is the median offset, rounded toward zero. Returns 0 if there are fewer than
-    `2 * faulty_max` samples, because `faulty_max` Byzantine nodes could then control the median.
+    This is the median or, for an even count, the value nearest to zero between the middle two. It
+    is 0 for fewer than `2 * faulty_max` samples, as `faulty_max` Byzantine nodes could control it.
     """
     if not offsets_ms or len(offsets_ms) < 2 * faulty_max:
         return 0
@@ -217,7 +217,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
         yield Reason(
             "quorum.out_of_reach",
             (
-                f"only {facts.in_reach} validators are connected, including this node; "
+                f"only {facts.in_reach} validators are connected, counting this node if it votes; "
                 f"{facts.quorum} are needed"
             ),
             "run medlock peers to see which nodes are unreachable and why",

@@ -81,9 +81,8 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """If this node found the latest decided block that it validated to be invalid, returns the
-        block's height, the error code and the seconds since the decision. Otherwise returns
-        None."""
+        """Returns the latest decided block that this node validated, if it found that block
+        invalid, and otherwise None."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused

@@ -3,8 +3,8 @@
 Gossip goes to validators, and observers receive transactions in proposals. In a small network (see
 `GossipLimits`), the node that receives a transaction from a client pushes it to all validators. In
 a larger one, that node announces the ID, and each validator that lacks the transaction requests it
-from one announcer at a time. A node forwards a transaction only to peers that are not connected to
-the node it came from, so that it crosses each connection once.
+from one announcer at a time. A node never forwards the content of a peer's transaction unasked: in
+a large network, or if that peer is an observer, it announces the ID to the other validators.
 
 Any of these messages can be dropped, so transactions that remain pending are periodically offered
 again. Repeated offers carry only IDs, because resending everything would keep an overloaded mesh
@@ -103,7 +103,7 @@ class Gossip:
         self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
     ) -> None:
         """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
-        client). `direct` lists the peers that are connected to `source` and so need no copy."""
+        client). `direct` lists the peers that `source` itself sends it to, which need no copy."""
         if self._wanted:
             self._settle(identifier)
         for member, peer in self._peers.items():
@@ -138,7 +138,7 @@ class Gossip:
                 self._enqueue(peer.full, identifier)
 
     def forget(self, identifier: bytes) -> None:
-        """Stops requesting a transaction because it was committed or rejected, or has expired."""
+        """Stops requesting a transaction because it was committed."""
         if self._wanted:
             self._settle(identifier)
 

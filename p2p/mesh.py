@@ -34,9 +34,9 @@ class PeerAddress:
 class PeerView:
     """A peer's state, for operators. Times are seconds on the mesh's clock.
 
-    `since` and `address` describe the oldest open connection. `last_error` is the latest reason
-    that a connection failed or closed. `software` and `genesis_hash` come from the peer's last
-    Hello.
+    `since` is when the oldest open connection began, and `address` is that of the consensus
+    connection, or else of the bulk one. `last_error` is the latest reason for a penalty or for a
+    failed or closed connection. `software` and `genesis_hash` come from the peer's last Hello.
     """
 
     member: str

@@ -1,9 +1,9 @@
 """The size-limited send queue of one connection.
 
-When it is full, droppable frames (announcements, which are repeated anyway) are evicted, oldest
-first. If that is not enough, the new frame is not queued. On the consensus channel, the connection
-is then closed, which is safe because consensus messages are sent again when the peer reconnects. On
-the bulk channel, the caller keeps the frame and retries.
+When it is full, droppable frames (announcements and disk reports) are evicted, oldest first. If
+that is not enough, the new frame is not queued. On the consensus channel, the connection is then
+closed, which is safe because consensus messages are sent again when the peer reconnects. On the
+bulk channel, gossip is retried, and a request or response is lost until it is requested again.
 """
 
 from collections import deque

@@ -1,7 +1,7 @@
 """The frame kinds, and the messages of the bulk channel with their limits.
 
-Transactions, attachments, blocks and certificates are opaque bytes at this layer. Each request has
-a number that its response repeats.
+Transactions, attachments, blocks and certificates are opaque bytes at this layer. A request for
+blocks or attachments has a number that its response repeats.
 """
 
 from enum import IntEnum
@@ -51,7 +51,8 @@ class Kind(IntEnum):
 
 
 DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
-"""Announcements, which are repeated anyway and so are dropped first when a queue is full."""
+"""The frames that a full send queue drops first. Each is sent again, but `ATTACHMENT_HAVE` only
+when the peer reconnects."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 Ids = Annotated[tuple[TransactionId, ...], Meta(min_length=1, max_length=ANNOUNCED_IDS_MAX)]

@@ -66,8 +66,8 @@ def run_all(
 
 
 def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Iterator[Outcome | str]:
-    """Executes `runs` in `jobs` worker processes. Yields each run's result, and an error message
-    for each worker that died at startup."""
+    """Executes `runs` in `jobs` worker processes, or in this process if one is enough. Yields each
+    run's result, and an error message for each worker that died at startup."""
     if min(jobs, len(runs)) == 1:
         yield from map(partial(run_checked, real_signatures=real_signatures), runs)
         return

@@ -24,7 +24,7 @@ SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 class Submission:
     """A transaction that a client submitted to a node.
 
-    `state` is `unknown` if the node stopped or hit a disk error before it responded.
+    `state` is `unknown` if the node stopped, or hit a disk error after it admitted the transaction.
     """
 
     node: str

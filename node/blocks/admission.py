@@ -126,7 +126,7 @@ class Admission:
         self._wall_ms = wall_ms
         self._metrics = metrics
         self.batch_verifier: BatchVerifier | None = None
-        """The native library, if this node has it."""
+        """The native library's function that verifies signatures in batches, if it is loaded."""
 
     async def run(
         self,
@@ -357,7 +357,7 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
 
 
 def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
-    """Maps the hash of each inline attachment in `batch` to the sender whose disk quota it uses."""
+    """Maps the hash of each inline attachment in `batch` to its sender's quota account."""
     owners: dict[bytes, bytes] = {}
     for each in batch:
         owners |= dict.fromkeys(

@@ -5,9 +5,9 @@ principal. Blocks are filled by repeatedly serving the member whose selected tra
 least, so a heavy sender delays only itself. Within a member, the order is by lane (urgent, normal,
 bulk), then round robin by sender, then by arrival.
 
-An entry leaves when it is committed, expires, hits a defect, or is evicted for a higher-priority
-transaction of the same member. An entry whose attachments are not yet replicated is parked outside
-the queue, and is rechecked only when more nodes have one of them or the validator set changes.
+An entry leaves when it is committed, expires, becomes invalid, hits a defect, or is evicted for a
+higher-priority transaction of the same member. An entry whose attachments are not yet replicated is
+parked, and is rechecked only when more nodes have one of them or the validator set changes.
 """
 
 import math
@@ -271,7 +271,6 @@ class Mempool:
         self._expires_ms: int | None = None
         """A time before which no transaction in the mempool expires."""
         self._members: dict[str, _Member] = {}
-        """The mempool transactions that are ready for a block, by member."""
         self._own: OrderedDict[bytes, Entry] = OrderedDict()
         """The transactions that clients submitted directly to this node, in arrival order."""
         self._unready: dict[bytes, Entry] = {}
@@ -302,8 +301,8 @@ class Mempool:
         return iter(self._by_id.values())
 
     def late(self, received_s: float) -> Iterator[Entry]:
-        """Yields the transactions that arrived at or before `received_s`, alternating among
-        members."""
+        """Yields the transactions that have been eligible for a block since `received_s` or
+        earlier, alternating among members."""
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
@@ -374,8 +373,8 @@ class Mempool:
     def add(self, entry: Entry) -> None:
         """Adds `entry` unless its ID is already present.
 
-        Raises `Busy` if the mempool is full. Raises `InvalidMessage` if the transaction reuses a
-        recently committed attachment, is invalid under new parameters, or once hit a defect.
+        Raises `Busy` if its sender's share of the mempool is full, and `InvalidMessage` if it
+        reuses a recently committed attachment, is invalid under new parameters, or hit a defect.
         """
         if entry.id in self._by_id:
             return

@@ -25,7 +25,7 @@ class Waiting:
 
     async def transaction(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
         """Waits for the transaction to commit, or returns None after `timeout_s`. Raises `Busy` if
-        too many tasks are waiting, or the mempool's error if it drops the transaction."""
+        too many tasks are waiting, or the error that is passed to `refused` in the meantime."""
         if self._count >= WAITERS_MAX:
             raise Busy("node.too_many_waiters", "too many requests are waiting for commits")
         future: asyncio.Future[Committed] = asyncio.get_running_loop().create_future()

@@ -349,7 +349,7 @@ class Gossip:
         return True
 
     def _forward(self, transaction_id: bytes, source: str) -> None:
-        """Passes on a transaction from the peer `source` to the validators that may lack it."""
+        """Announces a transaction from the peer `source` to the validators that may lack it."""
         protocol = self._protocol
         informed = protocol.validators if protocol.pushes else ()
         protocol.add(transaction_id, source=source, direct=informed)

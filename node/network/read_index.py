@@ -17,8 +17,8 @@ from p2p.wire import ReadIndexRequest, ReadIndexResponse, encode
 CONFIRM_S: Final = 1.0
 """How long a read waits for validators to report their heights and for this node to catch up."""
 ASK_ALL_S: Final = 0.02
-"""To confirm that it is up to date, a node first requests the chain heights of the last quorum's
-validators. If they have not all answered after this long, it asks every validator."""
+"""To confirm that it is up to date, a node first asks the validators that confirmed it last time.
+If it is still unconfirmed after this long, it asks every validator."""
 
 
 @dataclass(slots=True)

@@ -59,6 +59,7 @@ the attachments of committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """The queue limit for one peer's offers, which invite this node to copy a new attachment."""
 INITIAL_HASHES_MAX: Final = 1 << 14
+"""The most uncommitted attachments that are announced to a validator when it connects."""
 OFFER_HINTS: Final = 16
 """An offer to copy an attachment counts as this many announcements toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
@@ -282,7 +283,7 @@ class Replication:
             self._record_holdings(member, message.hashes)
 
     def offered(self, member: str, offer: AttachmentOffer) -> None:
-        """Queues the download of an attachment that `member` offers, unless it is too large."""
+        """Queues the download of an attachment that `member` offers, unless it exceeds a limit."""
         if not self._within_rate(member, OFFER_HINTS):
             return
         self._record_holdings(member, [offer.hash])

@@ -39,7 +39,7 @@ class Requests:
         return self._number
 
     async def ask(self, member: str, request: PeerRequest) -> PeerResponse | None:
-        """Sends a request and returns the response, or None on disconnect or timeout."""
+        """Returns the response to `request`, or None if it cannot be sent or gets no response."""
         if len(self._waiting) >= OUTSTANDING_MAX:
             return None
         key = (member, request.request)

@@ -34,7 +34,7 @@ RANGE_BLOCKS: Final = 128
 RANGE_BYTES: Final = 4 << 20
 FAULT_POINTS: Final = 50
 PAUSE_S: Final = 0.2
-"""The pause before retrying after a peer sent invalid blocks."""
+"""The pause before fetching again after a peer's blocks could not be committed."""
 PEER_TIMEOUT_S: Final = 0.5
 """How long to wait for one peer's blocks before also asking another. If twice the last response
 time is longer, that is used, because two responses on a slow link would delay each other."""
@@ -85,7 +85,7 @@ class Sync:
 
     @property
     def target(self) -> int:
-        """The height to catch up to: the highest for which this node has seen a certificate."""
+        """The highest height for which a peer has sent a certificate, which may be unverified."""
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:

@@ -86,8 +86,7 @@ class Wanted:
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
-        """Returns the member for which an attachment is fetched, and the quota account to
-        charge."""
+        """Returns the member for which an attachment is fetched, and its quota account."""
         want = self._wants[digest]
         return want.owner, want.account
 

@@ -14,8 +14,7 @@ _URL: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class DatabaseUrl:
-    """A database URL. `whole` is only for the driver; `shown` has just hosts, ports and
-    database."""
+    """A database URL. `whole` is only for the driver, and `shown` omits credentials and options."""
 
     whole: str = field(repr=False)
     shown: str

@@ -1,7 +1,4 @@
-"""A node's directory: its layout, its permissions, and the lock that allows one process at a time.
-
-This module parses only the public files (genesis.json, card.json, address).
-"""
+"""A node's directory: its layout, its public files, and the lock that allows only one process."""
 
 import contextlib
 import fcntl
@@ -134,7 +131,7 @@ class Directory:
         return read_card(self.card_path)
 
     def members(self) -> MemberList | None:
-        """Returns the member list and checkpoint saved by `medlock node find-peers`, if any."""
+        """Returns the saved member list or installed recovery statement, if any."""
         if not self.members_path.exists():
             return None
         return read_members(self.members_path, self.genesis())

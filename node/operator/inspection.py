@@ -37,8 +37,7 @@ LISTED_MAX: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The result of checking the chain, votes or attachments. `problem` is None if all is
-    intact."""
+    """The result of checking the chain, votes or attachments. `problem` is None if intact."""
 
     name: str
     found: dict[str, Any]

@@ -346,11 +346,9 @@ class ValidatorsOnly(Invariant):
 
 
 class OwnVotes(Invariant):
-    """Invariant: an honest node never wrongly concludes that another machine votes with its key.
-
-    A node does reach that conclusion legitimately if its vote record was rolled back and it then
-    sees a vote that it has forgotten.
-    """
+    """Invariant: an honest node never concludes that another machine votes with its key. A node
+    whose vote record was rolled back must conclude so when it commits a block whose certificate has
+    a vote that it has forgotten."""
 
     name = "own"
 
