@@ -24,7 +24,7 @@ from consensus.votes import VoteRecord
 
 def votes_of(member: str, signed: Signed) -> Iterator[Message]:
     """Yields the votes by `member` that the message `signed` contains: the message itself, and any
-    that are nested in a ViewChange or NewView."""
+    for the same height that are nested in a ViewChange or NewView."""
     message = signed.message
     if signed.sender == member:
         yield message
@@ -33,7 +33,8 @@ def votes_of(member: str, signed: Signed) -> Iterator[Message]:
             yield from _prepares_of(member, height, prepared)
         case NewView(height=height, view_changes=view_changes):
             for each in view_changes:
-                if each.sender == member:
+                # A Byzantine sender can quote a ViewChange that was signed at another height.
+                if each.sender == member and each.view_change.height == height:
                     yield each.view_change
                 yield from _prepares_of(member, height, each.view_change.prepared)
         case _:

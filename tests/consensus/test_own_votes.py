@@ -120,6 +120,15 @@ class TestUnknownVotes:
             driver.take(signed("b", Prepare(height, 0, X)), direct=False)
         assert driver.replica.phase == "new"
 
+    @pytest.mark.parametrize("height", [1, 3])
+    def test_ignores_a_view_change_of_another_height_inside_a_new_view(self, height: int) -> None:
+        """A Byzantine validator can quote any ViewChange that this replica has ever signed."""
+        driver = Driver("b")
+        adopt(driver, driver.block("a", b"x"))
+        quoted = nested("b", ViewChange(height, 1, None))
+        driver.hear("c", NewView(2, 1, (quoted,), X, b"s" * 64))
+        assert driver.replica.phase == "new"
+
     def test_ignores_votes_from_before_an_accepted_loss(self) -> None:
         driver = Driver("b")
         driver.replica.unrecorded_ms = driver.replica.tip.header.timestamp_ms
