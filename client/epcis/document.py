@@ -170,7 +170,7 @@ def _document(faults: Faults, found: dict[str, Value]) -> Document:
     reader.require(found, "", "type", "epcisBody")
     if not is_query_document:
         reader.require(found, "", "schemaVersion", "creationDate")
-    if found.get("type", _DOCUMENT) not in {_DOCUMENT, _QUERY_DOCUMENT}:
+    if found.get("type", _DOCUMENT) not in (_DOCUMENT, _QUERY_DOCUMENT):
         cause = f"expected {_DOCUMENT}, {_QUERY_DOCUMENT} or an event type"
         faults.add("epcis.document_type", "/type", cause)
     _check_version(faults, found)

@@ -327,6 +327,7 @@ def test_compact_term_needs_no_iri() -> None:
     [
         ({"type": None}, ("epcis.missing_field", "/type")),
         ({"type": "Event"}, ("epcis.document_type", "/type")),
+        ({"type": ["EPCISDocument"]}, ("epcis.document_type", "/type")),
         ({"schemaVersion": None}, ("epcis.missing_field", "/schemaVersion")),
         ({"schemaVersion": "1.2"}, ("epcis.schema_version", "/schemaVersion")),
         ({"schemaVersion": 2}, ("epcis.schema_version", "/schemaVersion")),
