@@ -11,14 +11,16 @@ Strings in extensions are literals: zeros, signs and compact IRIs are left as th
 
 import hashlib
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
 from client.epcis.digital_link import as_digital_link
 from client.epcis.events import Event
+from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
 from client.epcis.keys import Kind
 from client.epcis.reader import epoch_ms
@@ -37,6 +39,10 @@ from client.epcis.vocabulary import (
 from client.fhir_json import Number, Value
 
 VERSION: Final = "CBV2.0"
+EXPANDED_CHARS_MAX: Final = 16 << 20
+"""The most characters to which an event's extensions and prefixes may expand. The canonical form
+repeats a field's name for each value and a prefix's IRI for each use, so it can dwarf the event."""
+EXPONENT_MAX: Final = 999
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _INCHIKEY: Final = "urn:epcglobal:cbv:inchikey:"
@@ -118,7 +124,8 @@ _Writer = Callable[[Value], str]
 
 
 def event_hash_id(event: Event) -> str:
-    """Returns the event's hash ID in the form `ni:///sha-256;…?ver=CBV2.0`."""
+    """Returns the event's hash ID in the form `ni:///sha-256;…?ver=CBV2.0`. Raises
+    `InvalidDocument` if its canonical form would be huge, or a time is out of range in UTC."""
     digest = hashlib.sha256(pre_hash_string(event).encode()).hexdigest()
     return f"ni:///sha-256;{digest}?ver={VERSION}"
 
@@ -133,6 +140,7 @@ class _PreHash:
 
     def __init__(self, prefixes: Mapping[str, str]) -> None:
         self._prefixes = prefixes
+        self._chars_left = EXPANDED_CHARS_MAX
         self._writers: dict[str, _Writer] = {
             **dict.fromkeys(
                 ("epcList", "inputEPCList", "childEPCs", "outputEPCList"),
@@ -196,7 +204,13 @@ class _PreHash:
         """Expands a name of the form `prefix:suffix` to a full URI (JSON-LD 1.1 section 4.1.5)."""
         prefix, colon, rest = text.partition(":")
         if colon and prefix in self._prefixes and not rest.startswith("//"):
-            return self._prefixes[prefix] + rest
+            return self._counted(self._prefixes[prefix] + rest)
+        return text
+
+    def _counted(self, text: str) -> str:
+        self._chars_left -= len(text)
+        if self._chars_left < 0:
+            raise _not_hashable("its extension fields and prefixes expand to too much text")
         return text
 
     def _sorted(self, before: str, value: Value, write: _Writer) -> str:
@@ -250,7 +264,7 @@ class _PreHash:
             part
             for name, value in found.items()
             if name not in known
-            for part in self._extension(self._name(name), value)
+            for part in self._extension(self._counted(self._name(name)), value)
         ]
         return "".join(sorted(written))
 
@@ -259,11 +273,11 @@ class _PreHash:
         XML."""
         match value:
             case dict():
-                return [name + self._extensions(value, ())]
+                return [self._counted(name) + self._extensions(value, ())]
             case list():
                 return [part for item in value for part in self._extension(name, item)]
             case _:
-                return [f"{name}={_link(_text(value))}"]
+                return [self._counted(f"{name}={_link(_text(value))}")]
 
     def _name(self, name: str) -> str:
         if name in _ALIASES or name.startswith("@"):
@@ -292,15 +306,27 @@ def _text(value: Value) -> str:
 
 
 def _number(text: str) -> str:
-    written = format(Decimal(text), "f")
-    if "." in written:
-        written = written.rstrip("0").rstrip(".")
-    return "0" if written in ("-0", "") else written
+    with suppress(InvalidOperation):
+        number = Decimal(text)
+        if abs(number.adjusted()) <= EXPONENT_MAX:
+            written = format(number, "f")
+            if "." in written:
+                written = written.rstrip("0").rstrip(".")
+            return "0" if written in ("-0", "") else written
+    raise _not_hashable(f"a number has an exponent beyond {EXPONENT_MAX}")
 
 
 def _utc(text: str) -> str:
-    timestamp = _EPOCH + timedelta(milliseconds=epoch_ms(text) or 0)
+    try:
+        timestamp = _EPOCH + timedelta(milliseconds=epoch_ms(text) or 0)
+    except OverflowError:
+        raise _not_hashable("a time is outside the years 1 to 9999 in UTC") from None
     return timestamp.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+
+
+def _not_hashable(reason: str) -> InvalidDocument:
+    cause = f"cannot compute an event's hash ID, because {reason}"
+    return InvalidDocument((Fault("epcis.not_hashable", "", cause),))
 
 
 def _link(text: str) -> str:

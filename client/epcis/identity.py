@@ -24,14 +24,15 @@ class EventIdentity(NamedTuple):
 
 def event_identity(document: bytes) -> EventIdentity:
     """Returns the values by which to compare the EPCIS event in `document` with another event. If
-    the document is invalid, the result holds its raw bytes instead."""
+    the document is invalid or cannot be hashed, the result holds its raw bytes instead."""
     try:
         (event,) = parse_document(document).events
+        hash_id = event_hash_id(event)
     except (InvalidMessage, ValueError):
         return EventIdentity("", b"", document)
     declaration = event.raw.get("errorDeclaration")
     return EventIdentity(
-        event_hash_id(event),
+        hash_id,
         b"" if declaration is None else canonical(declaration),
         canonical(event.raw.get("certificationInfo")),
     )

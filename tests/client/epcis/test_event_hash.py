@@ -14,7 +14,9 @@ from hypothesis import strategies as st
 from client import fhir_json
 from client.epcis.document import parse_document
 from client.epcis.event_hash import event_hash_id, pre_hash_string
+from client.epcis.faults import InvalidDocument
 from client.epcis.identifiers import as_digital_link, parse_identifier
+from client.epcis.identity import is_same
 from tests.client.epcis.event_harness import (
     AGGREGATION,
     CONTEXT,
@@ -22,6 +24,8 @@ from tests.client.epcis.event_harness import (
     LOT,
     OBJECT,
     TRANSFORMATION,
+    document,
+    encode_json,
     modified,
     read,
 )
@@ -247,3 +251,33 @@ def test_example_events_with_the_same_hash_have_the_same_content(epcis: Path) ->
             )
             assert seen.setdefault(event_hash_id(event), fields) == fields
     assert len(seen) == 33
+
+
+LONG = "a" * 20_000
+
+
+@pytest.mark.parametrize(
+    ("fields", "number"),
+    [
+        ({"example:n": "NUMBER"}, b"1e20000000"),
+        ({"example:n": "NUMBER"}, b"1e-20000000"),
+        ({"example:n": "NUMBER"}, b"1e" + b"9" * 30),
+        ({f"example:{LONG}": [1] * 1_000}, b""),
+        ({f"example:{LONG}": [{}] * 1_000}, b""),
+        ({f"long:{index}": [] for index in range(1_000)}, b""),
+        ({"epcList": ["long:1"] * 1_000}, b""),
+        ({"eventTime": "0001-01-01T00:00:00+01:00"}, b""),
+        ({"eventTime": "9999-12-31T23:59:59-01:00"}, b""),
+    ],
+)
+def test_refuses_to_hash_a_huge_or_impossible_canonical_form(
+    fields: dict[str, Any], number: bytes
+) -> None:
+    """Without a limit, a small event could expand to more than the node's memory."""
+    context = (CONTEXT, EXAMPLE, {"long": f"https://example.org/{LONG}"})
+    raw = encode_json(document(modified(OBJECT, **fields), context=context))
+    raw = raw.replace(b'"NUMBER"', number)
+    (event,) = parse_document(raw).events
+    with pytest.raises(InvalidDocument, match=r"epcis\.not_hashable"):
+        event_hash_id(event)
+    assert not is_same(raw, encode_json(document(OBJECT)))
