@@ -10,12 +10,13 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Protocol
 
+from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey
 from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
-from client.errors import ApiError, NotARecipient
+from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader
 from client.wallets.wallet import Wallet, recipient
 from ledger.ids import organization_owner
@@ -155,7 +156,8 @@ async def _has_ended(api: Client, name: CategoryName) -> bool:
 async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
     try:
         return await reader.category_key(name)
-    except NotARecipient:
+    except (NotARecipient, Tampered, InvalidMessage):
+        # A key that this wallet cannot decrypt must not block its writes. A new key replaces it.
         return None
 
 

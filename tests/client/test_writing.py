@@ -160,6 +160,14 @@ async def test_new_author_opens_an_existing_category_under_its_id(harness: Harne
     assert theirs.current is None
 
 
+async def test_opens_a_new_epoch_if_the_sealed_key_cannot_be_decrypted(harness: Harness) -> None:
+    """The key was sealed to a key that the wallet has lost, or a colleague sealed garbage."""
+    other_keys = harness.consortium.wallets["hospital-b"].organization_keys
+    wallet = msgspec.structs.replace(harness.wallet, organization_keys=other_keys)
+    record = await harness.put(wallet)
+    assert (await harness.reader(harness.patient).open(record)).key.name.epoch == 1
+
+
 async def test_cannot_write_for_an_unknown_patient(harness: Harness) -> None:
     with pytest.raises(ApiError) as caught:
         await category_target(harness.api, harness.reader(), b"x" * 16, None)
