@@ -34,6 +34,7 @@ from gateway.epcis.model.facets import (
     ANY_EPC_CLASS,
     VOCABULARIES,
     Scope,
+    class_of,
     extension,
     number,
     time_ms,
@@ -541,10 +542,14 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
 
 def _of_product(text: str, field: str) -> Pattern:
     try:
-        product = parse_identifier(text).text
+        # A location has no class form, so its wildcard is read as a location extension.
+        found = parse_identifier(text.replace(":idpat:sgln:", ":id:sgln:", 1))
     except InvalidMessage:
         raise _wrong_value("a pattern for a valid GS1 key", field) from None
-    whole = "/".join(product.split("/")[:2])
+    whole = class_of(found.text)
+    if found.kind in (Kind.GRAI, Kind.GDTI):
+        # The serial number follows these keys without a slash, so the index has no term for them.
+        return Pattern(re.compile(re.escape(whole)), None)
     return Pattern(re.compile(rf"{re.escape(whole)}(?:/|\Z)"), whole)
 
 

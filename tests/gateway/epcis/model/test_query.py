@@ -8,6 +8,7 @@ import pytest
 
 from client.fhir_json import parse
 from gateway.epcis.model.criteria import Compared, Exists, Matching, OneOf, Within
+from gateway.epcis.model.facets import facets_of
 from gateway.epcis.model.names import STANDARD_PREFIXES
 from gateway.epcis.model.query import (
     PARAMETERS,
@@ -89,6 +90,18 @@ def test_parses_epc_patterns() -> None:
     assert criterion_for("MATCH_epcClass", "urn:epc:idpat:sgtin:9521141.001234.*") == OneOf(
         ("epcClass",), frozenset({"01/09521141012345"})
     )
+
+
+@pytest.mark.parametrize("scheme", ["grai", "gdti", "sgln"])
+def test_wildcard_serial_number_finds_the_items_of_one_key(scheme: str) -> None:
+    criterion = criterion_for("MATCH_epc", f"urn:epc:idpat:{scheme}:9521141.12345.*")
+    ours, other = (
+        facets_of({"epcList": [f"urn:epc:id:{scheme}:9521141.{reference}.400"]})
+        for reference in (12345, 12346)
+    )
+    assert criterion.met(ours)
+    assert not criterion.terms.isdisjoint(ours.pairs())
+    assert not criterion.met(other)
 
 
 def test_parses_times_and_numbers() -> None:
