@@ -269,6 +269,8 @@ class Transport:
                 "the node's certificate is not trusted, or the node does not use TLS",
                 "check the address and the certificate",
             ) from None
+        except aiohttp.ClientResponseError:
+            raise unusable("the response is not valid HTTP") from None
         except _CONNECTION_ERRORS as error:
             failure = _connection_error(error)
             raise failure if call.once else _Retry(failure) from None

@@ -371,6 +371,16 @@ async def test_malformed_response_raises_api_error(api: Client, node: Node, body
     assert (await failure_of(api.members())).code == "api.unusable"
 
 
+async def test_response_that_is_not_http_raises_api_error(api: Client, node: Node) -> None:
+    def other_protocol(request: web.Request) -> web.Response:
+        assert request.transport is not None
+        request.transport.write(b"SSH-2.0-OpenSSH\r\n\r\n")
+        return web.Response()
+
+    node.interruptions.append(other_protocol)
+    assert (await failure_of(api.members())).code == "api.unusable"
+
+
 async def test_aborts_oversize_response(
     api: Client, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
