@@ -32,7 +32,7 @@ def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
     """Returns the patient tags that could link an event to `patient`: one for each organization key
-    in `wallet`, newest first."""
+    in `wallet`, starting with the active key."""
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 
 

@@ -43,8 +43,8 @@ def organization_recipient(member: Organization) -> Recipient:
 @dataclass(frozen=True, slots=True)
 class CategoryTarget:
     """The category in which new records are written. `current` is the name of the author's latest
-    key for the category, if there is one. `key` is the key itself, or None if it was retired or is
-    not in the wallet. `category` is None if a new category must be created."""
+    key for the category, if there is one. `key` is the key itself, or None if it was retired or the
+    wallet cannot decrypt it. `category` is None if a new category must be created."""
 
     owner: bytes
     category: bytes | None
@@ -162,8 +162,8 @@ async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | 
 
 
 async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
-    """Returns the organizations that received the category key `name` as part of a consent that is
-    still active."""
+    """Returns the organizations that received any epoch of the category key `name` as part of a
+    consent that is still active."""
     at_ms = await api.time_ms()
     active = {
         each.id

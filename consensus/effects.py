@@ -14,7 +14,7 @@ from consensus.votes import VoteRecord
 class Persist(Value, frozen=True):
     """Writes new `blocks` and then the vote `record` to disk and syncs. A failure stops the node.
 
-    Stored blocks whose hashes are not in `keep` are no longer needed and may be deleted.
+    `keep` has the hashes of other stored blocks that are still needed. The rest may be deleted.
     """
 
     record: VoteRecord

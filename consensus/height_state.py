@@ -80,7 +80,7 @@ class HeightState:
         self.is_awaited = False
         """Whether another validator needs this height to be decided (rule 18)."""
         self.needs_block = False
-        """Whether this node has postponed work until this height is decided."""
+        """Whether this node's heartbeats ask for this height to be decided without transactions."""
         self._term_blocks = term_blocks
         self._primaries = tuple(
             tip.validators.primary(self.height, view, tip.header.proposer, term_blocks)
@@ -286,7 +286,7 @@ class HeightState:
     def persist(self) -> Persist:
         """Returns the effect that persists the vote record and the blocks that it refers to.
 
-        A block is written only once it is prepared, because no one can rely on it before that.
+        Another primary's block is written only once prepared, because no one relies on it earlier.
         """
         record = self.record
         named = [record.prepared.block_hash] if record.prepared is not None else []

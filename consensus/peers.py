@@ -32,7 +32,7 @@ class Peers:
         self._responded: dict[str, dict[int, float]] = {}
         self._pushes: dict[str, Backoff] = {}
         self._block_requests: dict[str, tuple[float, int]] = {}
-        """The time and height at which each waiting peer's current period began."""
+        """The time and height at which each peer's rate limit window for empty blocks began."""
         self._decided_at: OrderedDict[int, float] = OrderedDict()
         self._asked_at: float | None = None
 

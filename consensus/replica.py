@@ -225,7 +225,7 @@ class Replica:
         # which forbids a fresh proposal (rule 8).
         due = self.proposal_due
         if due is not None and block.header.height == due.height:
-            assert block.transactions or due.empty_allowed, "only a view's first block may be empty"
+            assert block.transactions or due.empty_allowed, "a block in view 0 must not be empty"
             assert block.header.proposer == self.me, "a fresh block must be built by its proposer"
             assert self.tip.extended_by(block), "the block must extend the tip"
             self._state.candidates.add(block)

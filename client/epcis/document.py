@@ -85,7 +85,7 @@ _RESERVED_PREFIXES: Final = _STANDARD_TERMS | {*_ALLOWED_IRIS, "urn", "http", "h
 @dataclass(frozen=True, slots=True)
 class Document:
     """A parsed EPCIS document. `products` has the product names and codes from its header, by GTIN.
-    `created_ms` is its creation time. It is 0 for XML, whose senders often get that time wrong."""
+    `created_ms` is its creation time: 0 if absent or in XML, whose senders often get it wrong."""
 
     events: tuple[Event, ...]
     created_ms: int

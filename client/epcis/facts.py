@@ -142,7 +142,7 @@ def capture_of(
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:
-    """Replaces each missing quantity of a lot or product with the placeholder `UNSPECIFIED`."""
+    """Gives a lot or product the one amount `UNSPECIFIED` if any of its quantities is missing."""
     vague = {each.epc_class for each in quantities if each.quantity is None}
     return (
         *(each for each in quantities if each.epc_class not in vague),
@@ -386,9 +386,9 @@ def _lot(event: Event) -> LotFacts | None:
 
 
 def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
-    """Returns the member that receives a shipment, or None if all destinations are outside the
-    consortium. `parties` maps GLNs to members. Raises `InvalidMessage` if there is no destination,
-    or if several have the same EPCIS destination type."""
+    """Returns the member to which `event` ships goods, or None if it ships nothing to a member.
+    `parties` maps GLNs to members. Raises `InvalidMessage` if a shipment has no destination, or
+    has different GLNs under one EPCIS destination type."""
     if event.biz_step != "shipping":
         return None
     if not event.destinations and event.action is not Action.DELETE:

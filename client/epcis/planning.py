@@ -57,7 +57,7 @@ _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
 Tags = Annotated[tuple[DispenseTag, ...], Meta(max_length=PRIVATE_KEYS_MAX)]
-"""An event's patient tags, one per current or former key of the organization, newest first."""
+"""An event's patient tags, one for each of the organization's keys, the active key's first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,9 +205,9 @@ def recordings(
     one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
     whose ID derives from the content. If both IDs are taken, the event is already recorded.
 
-    For a temperature report, or a report that goods are unusable, the result is one binding
-    observation of the goods. For other events, it is empty. `parties` maps the event's GLNs to
-    members.
+    If a report of temperatures or of unusable goods was rejected because of one item or a future
+    date, the result is one binding observation of the goods. For other events, for intakes, and if
+    the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
     """
     parsed = event.parsed()
     is_given = step_of(parsed.biz_step) in DISPENSING_STEPS
@@ -242,7 +242,7 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
     of goods. `parsed` is the parsed form of `event`.
 
     If the report says that the goods are unusable, the new event places a quality hold on the ones
-    in the member's custody. If it reports temperatures, the new event repeats the readings, so that
+    in the member's custody. Otherwise, the new event repeats the temperature readings, so that
     the ledger checks them against the product's limits.
     """
     raw, event_id = parsed.raw, _derived_id(_fallback_id(event), "holding")

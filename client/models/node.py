@@ -40,7 +40,7 @@ class ChainTime(Record, frozen=True):
 
 class ReadinessStatements(Record, frozen=True):
     """A node's signed statements that it is ready to vote, one for each of its consensus keys. The
-    deciding vote on a proposal that changes the validator set must include them."""
+    deciding vote on a change of the validator set or of the rules version must include them."""
 
     readiness: tuple[SignedReadiness, ...]
 

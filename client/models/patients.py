@@ -171,7 +171,7 @@ class ExplainedDecision(Record, frozen=True):
 
 
 class ListedChange(Record, frozen=True, rename={"entry": "change"}):
-    """An identity change: a patient's first keys, a key recovery, a merge or a separation."""
+    """An identity change: a patient's first keys, a key recovery, merge, separation or join."""
 
     id: CaseId
     entry: IdentityChangeEntry

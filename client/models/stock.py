@@ -26,16 +26,16 @@ class StockLot(Record, frozen=True):
 class StockRow(Record, frozen=True):
     """An organization's stock of one product, or of a group of interchangeable products.
 
-    For a product, `id` is `01/GTIN`. For a group, `id` equals `group`, and `name` is that of its
-    first product. Quantities are in `unit`. If `unit` is empty, a product is counted in packs and a
-    group in doses, and `doses` is the number of doses in a pack. `held` is the stock that is
-    unusable because it is on hold, recalled or expired.
+    For a product, `id` is `01/GTIN`. For a group, `id` equals `group`, and `name` is that of one
+    of its products, preferably one in use. Quantities are in `unit`. If `unit` is empty, a product
+    is counted in packs and a group in doses, and `doses` is the number of doses in a pack. `held`
+    is the stock that is unusable because it is on hold, recalled or expired.
 
     `use_per_day` is the use in the last 28 days, divided by the days on which there was stock.
     `days_of_supply` is how long the stock lasts if lots are used in order of expiry, or null if
     there was no use. `will_expire` is the quantity that would expire unused. `projection` forecasts
-    the stock as (days from now, usable quantity) points for a line chart. It is filled in only when
-    a single product or group is requested.
+    the stock as (days from now, usable quantity) points for a line chart. It and `lots` are empty
+    unless the request is for one product or group, or for the stock that expires soon.
     """
 
     organization: MemberId

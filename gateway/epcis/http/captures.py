@@ -104,7 +104,7 @@ async def _body(context: RequestContext) -> bytes:
         raise
     sent_as = "json" if request.content_type in JSON_TYPES else "xml"
     if is_xml(raw) != (sent_as == "xml"):
-        cause = f"the body is not {sent_as.upper()}, as its Content-Type says"
+        cause = f"the Content-Type says {sent_as.upper()}, but the body has another format"
         raise invalid((Fault(f"{sent_as}.malformed", "", cause),))
     if sent_as == "xml":
         request[HELD].hold(len(raw) + _XML_NODE_BYTES * min(len(raw) // len("<a/>"), NODES_MAX))

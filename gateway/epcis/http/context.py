@@ -127,7 +127,7 @@ class RequestContext:
 
     def behaviour(self) -> Behaviour:
         """Returns what to do if an event cannot be captured, from the `GS1-Capture-Error-Behaviour`
-        header: stop (`rollback`, the default) or continue with the other events (`proceed`)."""
+        header: reject its whole transaction (`rollback`, the default) or skip it (`proceed`)."""
         requested = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
         if requested not in get_args(Behaviour):
             raise _wrong_header("GS1-Capture-Error-Behaviour", "rollback or proceed")

@@ -80,7 +80,7 @@ VOCABULARIES: Final[Mapping[str, Vocabulary]] = {
     "exception": vocabulary.SENSOR_ALERTS,
     "component": vocabulary.COMPONENTS,
 }
-"""The standard vocabulary for each searchable field. The `type` and `action` fields have none."""
+"""The standard vocabulary for each searchable field. `type` is a sensor's measurement type."""
 _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 
 

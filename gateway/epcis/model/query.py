@@ -112,7 +112,7 @@ _ANY_URI: Final = (
 """Query fields whose values can be arbitrary URIs, so they are not validated as identifiers."""
 _SINGLE_ITEMS: Final = (Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP)
 _ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{each}:" for each in ("sscc", "giai", "sgln"))
-"""The identifier kinds and patterns that name individual items, not lots or products."""
+"""The starts of the EPC patterns that name individual items, not lots or products."""
 _WITHIN: Final = {"WD_readPoint": "readPoint", "WD_bizLocation": "bizLocation"}
 _TEXTS: Final = {
     "EQ_stringValue": "stringValue",
@@ -537,7 +537,7 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""Maps each EPC URN scheme to a regex template for its canonical names and to its GS1 key type."""
+"""For each EPC scheme: (regex for its GS1 key up to the company prefix, application identifier)."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

@@ -105,8 +105,8 @@ class EventDocuments:
     def _entries(
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
-        """Returns the ledger entries of the events with these `numbers`, and whether this node has
-        downloaded each category key that encrypts their documents."""
+        """Returns the ledger entries of the events with these `numbers` (None if not on this node
+        yet), and whether this node has downloaded the category key of each of their documents."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: EVENT.get(state, number) for number in numbers}
