@@ -70,8 +70,6 @@ RECORDS_MAX: Final = 65_536
 further records stay where they are, and are reported as unclear."""
 CHANGES_MAX: Final = 4_096
 """The most identity changes that are read for one patient when looking for earlier proposals."""
-VERSIONS_MAX: Final = 1_024
-"""Maximum number of versions that a record can have and still be moved to another patient."""
 _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 
@@ -363,7 +361,7 @@ class PatientRepairs:
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             return [
-                _Record(record, queries.record_versions(state, record, VERSIONS_MAX))
+                _Record(record, queries.record_versions(state, record, entry.version))
                 for record, entry in RECORD.scan(state, patient)
                 if entry.organization in (authors or {self._submitter.member})
                 and not is_record_erased(state, record)

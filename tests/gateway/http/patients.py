@@ -1,7 +1,10 @@
 """Helpers for tests of patient identity, merges and separations."""
 
+from functools import partial
 from typing import Any
 
+from client.fhir_json import canonical
+from gateway.records.writing import Draft
 from ledger.identity.persons import has_keys
 from ledger.schema.identity_change import (
     IDENTITY_CHANGE,
@@ -24,6 +27,20 @@ def person(family: str, number: str | None, birth_date: str = "1970-01-01", **mo
 def pseudonym(reply: Reply) -> str:
     assert reply.status in {200, 201}, reply.body
     return str(reply.document["id"])[:32]
+
+
+async def rewrite(site: Hospital, fhir_id: str, resource: Any, last: int) -> None:
+    """Writes `resource` as versions 2 to `last` of the record `fhir_id`."""
+    record, content, writer = bytes.fromhex(fhir_id), canonical(resource), site.gateway.writer
+    destination = await writer.destination_of(record)
+    assert destination is not None
+
+    def compose(start: int, draft: Draft) -> None:
+        for version in range(start, min(start + 256, last + 1)):
+            draft.amend(destination, record, version, content)
+
+    for start in range(2, last + 1, 256):
+        await writer.write([destination], partial(compose, start))
 
 
 ROUTES = "/v1/gateway/patients"

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from client.builder import Provision, ProxyScope
+from client.fhir_json import canonical
 from client.wallets.wallet import card as wallet_card
 from client.wallets.wallet import new_wallet
 from gateway.epcis.service.supply import DEFAULTS
@@ -19,7 +20,7 @@ from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace
 from ledger.schema.record import RECORD
 from tests.gateway.http.harness import Harness, Hospital, hospital, observation, patient, settled
-from tests.gateway.http.patients import agree, approve, change_of, repair, repaired
+from tests.gateway.http.patients import agree, approve, change_of, repair, repaired, rewrite
 
 NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
 BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
@@ -218,6 +219,17 @@ async def test_officer_sees_who_made_the_details_fit_the_card(harness: Harness) 
     change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
     (correction,) = change_of(harness, change).corrections
     assert correction.principal == harness.b.staff["clinician"].principal
+
+
+async def test_long_history_hides_no_change_of_details_from_a_join(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest, last = await admitted(harness), 1_024
+    await rewrite(harness.b, guest, patient("Liz", "b"), last)
+    other = canonical(patient("Liz", "b", birthDate="1945-05-17"))
+    await harness.b.gateway.writer.amend(bytes.fromhex(guest), last + 1, other)
+    await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": card.hex()}
+    assert (await repair(harness, "join", pair, hospital=harness.b)).status == 409
 
 
 async def test_colleague_can_repeat_a_join_after_the_patient_resource_has_moved(
