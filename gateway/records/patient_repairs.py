@@ -310,6 +310,8 @@ class PatientRepairs:
         for _, each in self._changes(patient, "separation"):
             if each.patients[1] == other and each.status != "withdrawn":
                 listed.update(each.records)
+        # A record with more versions than fit in a transaction must not hold up the others.
+        records.sort(key=lambda each: len(each.versions))
         return records, {each: self._moved_id(each, other) for each in listed} | {patient: other}
 
     def _moved_id(self, record: bytes, owner: bytes) -> bytes:
@@ -340,7 +342,7 @@ class PatientRepairs:
             self._check_not_held(each)
         # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.
         last = {record for each in owners for record, _ in self._vault.patients_of(each)}
-        return sorted(records, key=lambda each: each.id in last), ids
+        return sorted(records, key=lambda each: (each.id in last, len(each.versions))), ids
 
     def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
         with self._backend.store.snapshot() as state:

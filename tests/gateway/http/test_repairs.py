@@ -28,6 +28,7 @@ from tests.gateway.http.patients import (
     pseudonym,
     repair,
     repaired,
+    rewrite,
 )
 
 
@@ -361,6 +362,17 @@ async def test_large_separation_becomes_several_changes_and_keeps_its_references
     await harness.settled()
     (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
     assert (await harness.a.get(f"/{moved['subject']['reference']}")).status == 200
+
+
+async def test_record_with_too_many_versions_keeps_no_other_from_moving(harness: Harness) -> None:
+    father, _, made = await shared(harness)
+    long, short = sorted(made.values())
+    actions_max = harness.a.gateway.submitter.parameters().actions_max
+    await rewrite(harness.a, long, observation(f"Patient/{father}"), actions_max)
+    body = {"patient": father[:32], "other": None, "records": [long, short]}
+    other = (await repaired(harness, "separate", body)).document["other"]
+    assert len((await harness.a.get(f"/Observation?patient={other}")).resources) == 1
+    assert harness.a.gateway.failures.document()["count"]
 
 
 async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
