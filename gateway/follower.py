@@ -81,7 +81,7 @@ class BatchConsumer(Protocol):
     It receives them as one merged block with the first block's height and timestamp."""
 
     batch_actions: int
-    """The most actions that the consumer accepts in one batch of merged blocks."""
+    """The most actions in a batch of merged blocks. A single block may have more."""
 
 
 class CursorStore(Protocol):

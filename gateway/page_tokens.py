@@ -14,14 +14,14 @@ TOKEN_CHARACTERS_MAX: Final = 400
 
 
 def seal_page(body: bytes, key: bytes, *context: bytes) -> str:
-    """Encrypts `body` with `key` into a pagination token. Further arguments identify the list and
-    reader for which the token is valid."""
+    """Encrypts `body` with `key` into a page token. `*context` identifies the list and reader for
+    which the token is valid."""
     return urlsafe_b64encode(AESSIV(key).encrypt(body, _associated(context))).decode().rstrip("=")
 
 
 def open_page(token: str, key: bytes, *context: bytes) -> bytes | None:
-    """Decrypts a pagination token with `key`. Returns None if it is invalid, or was created for
-    another list or reader than the further arguments identify."""
+    """Decrypts a page token with `key`. Returns None if it is invalid, or was created for another
+    list or reader than `*context` identifies."""
     try:
         return AESSIV(key).decrypt(_decode(token), _associated(context))
     except InvalidTag:

@@ -14,8 +14,9 @@ PROBLEMS_MAX: Final = 10
 
 def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_ms: int) -> bytes:
     """Returns the acknowledgment for the message with this `header` segment (MSH), using that
-    message's delimiters. `outcome` is AA (accepted), AE (error) or AR (rejected). `problems` are
-    reported as warnings for AA, and otherwise as errors."""
+    message's delimiters. `outcome` is AA (accepted), AE (error) or AR (rejected), and is sent as
+    CA, CE or CR if MSH-15 asks for that. `problems` are reported as warnings for AA, and otherwise
+    as errors."""
     encoding, is_accepted = header.encoding, outcome == "AA"
     if header.value(15) in ("AL", "SU" if is_accepted else "ER"):
         outcome = f"C{outcome[1]}"

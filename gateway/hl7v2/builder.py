@@ -53,7 +53,7 @@ class Builder:
 
     def each(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> list[Any]:
         """Applies `convert` to each value of the repeating field at `position`. Malformed values
-        are left out with a warning."""
+        are left out with a warning. A null field (two double quotes) gives `[DELETED]`."""
         values = [DELETED] if segment.is_null(position) else []
         for field in segment.repetitions(position):
             try:
@@ -64,8 +64,8 @@ class Builder:
         return values
 
     def one(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> Any:
-        """Applies `convert` to the non-repeating field at `position`, and returns the result, or
-        None if the field is empty or malformed."""
+        """Applies `convert` to the non-repeating field at `position`. Returns the result, `DELETED`
+        if the field is null (two double quotes), or None if it is empty or malformed."""
         return next(iter(self.each(segment, position, convert)), None)
 
     def code(self, segment: Segment, position: int, table: Mapping[str, object]) -> Any:
@@ -118,9 +118,9 @@ class Builder:
         return period
 
     def numbered(self, *parts: str) -> str:
-        """Returns a hash of the arguments, the field values by which later messages find a
-        resource. The hash also covers how often this message has used the same values, so that
-        repeated segments get different hashes."""
+        """Returns a hash of the field values by which later messages find a resource. The hash also
+        covers how often this message has used the same values, so that repeated segments get
+        different hashes."""
         key = key_of(*parts)
         self._counts[key] += 1
         return key_of(key, str(self._counts[key]))
@@ -176,8 +176,8 @@ class Builder:
 
 
 def _combined(first: Converted, second: Converted) -> Converted:
-    """Merges two descriptions of the same resource in one message. Values in `second` win, but the
-    allergic reactions of both are kept."""
+    """Merges two descriptions of the same resource in one message. Values in `second` win, and only
+    its verification status counts. The allergic reactions of both are kept."""
     changes = {name: it for name, it in first.changes.items() if name != "verificationStatus"}
     changes |= second.changes
     earlier, later = first.changes.get("reaction"), second.changes.get("reaction")
@@ -203,8 +203,7 @@ def required(value: str, segment: Segment, position: int, name: str) -> str:
 
 
 def check_valid(converted: Converted, segment: Segment) -> Converted:
-    """Returns `converted`, or raises `Rejected` for `segment` if it is not a valid FHIR
-    resource."""
+    """Returns `converted`, or raises `Rejected` for `segment` if it is not valid FHIR."""
     if validate(converted.resource) is not None:
         text = f"the segment does not yield a valid {converted.type}; check for overlong values"
         raise Rejected(segment.problem("hl7v2.invalid", text))

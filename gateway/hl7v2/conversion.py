@@ -68,7 +68,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
 def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ...]:
     groups = message.groups("PID") or [Message([message.first("PID")])]
     if len(groups) > (_PERSONS_MAX if event == "ADT^A40" else 1):
-        text = "the message is about several patients; send one message for each"
+        text = "the message is about too many patients; send one message for each"
         raise Rejected(groups[1].header.problem("hl7v2.several_patients", text))
     if event in MERGES and any(len(each.all("MRG")) > 1 for each in groups):
         text = "a PID is followed by several MRG segments; repeat the PID before each"

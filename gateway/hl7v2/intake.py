@@ -177,8 +177,7 @@ class _Stored(NamedTuple):
 
     @property
     def is_edit(self) -> bool:
-        """Whether this version of the resource is an update that did not come from an HL7 v2
-        message."""
+        """Whether this version is an update that did not come from an HL7 v2 message."""
         tags = [it for _, it in objects_at(self.resource, ("meta.tag",))]
         return self.version > 1 and coding(VERSION_TAG, str(self.version)) not in tags
 
@@ -198,11 +197,11 @@ class _Filing:
         self._state = decoded(self._gateway.submitter.backend.store.state)
         self._found: tuple[Known | None, Known | None, dict[str, bytes]] | None = None
         self._stored: dict[str, _Stored] = {}
-        """The stored resources that the message concerns, by placeholder."""
+        """The stored resources that the message concerns, by temporary URN or FHIR reference."""
         self._edits: defaultdict[str, list[tuple[Resource, int]]] = defaultdict(list)
         """The content that each FHIR update since the intake's last version replaced, and when."""
         self._inheriting: set[str] = set()
-        """The placeholders of the documents whose parent is restricted."""
+        """The temporary URNs or references of the documents whose original is restricted."""
         self.warnings: list[Problem] = []
         self.events: dict[bytes, Converted] = {}
         """The message's content for each record that has no later event."""
@@ -255,8 +254,7 @@ class _Filing:
     def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
         """Returns (known, other, records). `known` is the stored patient whom the message names,
         and `other` is a patient to merge into `known`. Either can be None. `records` maps the
-        placeholder by which the converted resources refer to each other to the record id, for
-        those that are already stored."""
+        temporary URN of each of the message's resources that is already stored to its record id."""
         person, gateway = self._person, self._gateway
         known = identity.find_patient(gateway, person.numbers, person.patient)
         other = identity.find_patient(gateway, person.prior, person.patient)
@@ -315,8 +313,8 @@ class _Filing:
 
     def _addenda(self, known: Known | None) -> dict[str, bytes]:
         """Finds the stored addenda and replacements of this message's confidential documents, and
-        schedules them for the restricted category too. Returns those that are not in the message,
-        as record ids by FHIR reference. `known` is the stored patient, or None for a new one."""
+        notes that they must be restricted too. Returns those that are not in the message, as record
+        ids by FHIR reference. `known` is the stored patient, or None for a new one."""
         documents = [it for it in self._restricted_reports() if it.type == "DocumentReference"]
         names = {each.record: name for name, each in self._stored.items()}
         found = {

@@ -85,8 +85,7 @@ def _vaccine_dose(builder: Builder, rxa: Segment) -> Element:
 
 
 def add_prescriptions(builder: Builder, message: Message) -> None:
-    """Adds to `builder` the MedicationRequests and Observations of a pharmacy order (RDE)
-    message."""
+    """Adds to `builder` the MedicationRequests and Observations of a pharmacy order (RDE)."""
     if len(message.all("TQ1")) > _TIMINGS_MAX:
         text = f"the message has over {_TIMINGS_MAX} TQ1 segments; send it in several parts"
         raise Rejected(message.first("TQ1").problem("hl7v2.too_large", text))
@@ -137,8 +136,8 @@ def _add_prescription(builder: Builder, order: Message) -> None:
 
 def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
     """Returns a FHIR Dosage for each timing segment (TQ1) of the pharmacy order `encoded`. Only the
-    first Dosage has the dose, route and instructions. `orc` is the common order segment (ORC),
-    where older senders may put the timing."""
+    first Dosage has the dose, route and instructions from the RXE and RXR. `orc` is the common
+    order segment (ORC), where older senders may put the timing."""
     rxe = encoded.header
     timings = encoded.all("TQ1") or [encoded.first("TQ1")]
     dosages = [_timed_dosage(builder, each) for each in timings]

@@ -130,8 +130,8 @@ def apply(
     """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
     Returns the updated resource and any new Binaries, keyed by their temporary URNs. The result is
-    empty if nothing changes. `references` maps the temporary URNs of stored resources to references
-    such as `Observation/ID`.
+    empty if nothing changes. An outdated message can only add results and content. `references`
+    maps the temporary URNs of stored resources to references such as `Observation/ID`.
     """
     before = stored or {}
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}

@@ -293,8 +293,8 @@ class _Files:
         self._sequences: set[int] = set()
 
     def add(self, obx: Segment) -> bool:
-        """Collects the files embedded in an observation segment. Returns False if it has no valid
-        ones."""
+        """Collects the files in an observation segment. Returns False if it has none, or if any of
+        them is malformed."""
         if obx.value(2) != "ED":
             return False
         try:

@@ -106,8 +106,7 @@ class _Request:
         return self.fields.get("scope", "").split()[:SCOPES_MAX]
 
     def fault(self, call: Call) -> tuple[str, str] | None:
-        """Returns the OAuth error code and description for an invalid request, or None if it is
-        valid."""
+        """Returns (OAuth error code, description) if the request is invalid, or else None."""
         get = self.fields.get
         if get("response_type") != "code":
             return "unsupported_response_type", "response_type must be code"

@@ -71,8 +71,8 @@ async def list_staff_names(call: Call) -> web.Response:
 
 
 def _require_administrator(call: Call) -> ServiceKeys:
-    """Raises 403 unless the caller is an administrator. A stolen service key must not be able to
-    fill the wallet with new keys."""
+    """Returns the gateway's `ServiceKeys`, or raises 403 unless the caller is an administrator. A
+    stolen service key must not be able to fill the wallet with new keys."""
     if call.authenticated.kind != "administrator":
         raise Problem(
             403,

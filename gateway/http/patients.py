@@ -229,8 +229,8 @@ async def separate_patients(call: Call) -> web.Response:
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
-    """Returns the IDs of this organization's Patient records for the pseudonyms passed after
-    `call`, or None if the caller may not read one of those records. Blocking."""
+    """Returns the IDs of this organization's Patient records for the pseudonyms `*patients`, or
+    None if the caller may not read one of those records. Blocking."""
     gateway = gateway_of(call)
     records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:

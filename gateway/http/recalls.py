@@ -93,7 +93,7 @@ async def find_recall_patients(call: Call) -> web.Response:
 
     found = await call.backend.in_thread(search)
     _LOG.info(
-        "%s checked %d patient names against recall %s",
+        "%s checked %d patient IDs against recall %s",
         call.authenticated.principal.hex(),
         len(names),
         call.arguments["id"].hex(),

@@ -31,8 +31,7 @@ Found = dict[CategoryName, CategoryKey | ReadError]
 
 @dataclass(frozen=True, slots=True)
 class WantedKey:
-    """A category key that a read needs. `is_logged` is true once the read is logged on the
-    chain."""
+    """A category key that a read needs. `is_logged` is true once the read is on the chain."""
 
     name: CategoryName
     is_logged: bool

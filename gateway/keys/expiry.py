@@ -61,8 +61,8 @@ class ConsentExpiry:
         self._database = database
         self._is_resumed = False
         self._soonest_ms: int | None = 0
-        """A time before which no consent expires, or None. It is updated under the database's write
-        lock."""
+        """A time before which no scheduled rotation is due, or None if there is none. It is updated
+        under the database's write lock."""
 
     def wants(self, block: FollowedBlock) -> bool:
         soonest_ms = self._soonest_ms

@@ -42,8 +42,7 @@ class Inheritance:
         self._chain_id = submitter.network.chain_id
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
-        """Maps owner ID to member ID for each former member whose keys this organization
-        inherited."""
+        """Maps owner ID to member ID for each former member whose keys this one inherited."""
         found = queries.predecessors(state, self._submitter.member)
         return {organization_owner(each): each for each in found}
 

@@ -48,7 +48,8 @@ class Keyring:
 
     def is_fetched(self, name: CategoryName) -> bool:
         """Returns whether the attachment with the sealed copies of the category key `name` is
-        downloaded. If it is not, `find` may return None now and succeed later. Blocking."""
+        downloaded, erased or unknown. Otherwise, `find` may return None now and succeed later.
+        Blocking."""
         backend = self._submitter.backend
         place = (name.owner, name.category, name.author, name.epoch)
         epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
@@ -108,8 +109,7 @@ class Keyring:
                     store(key)
 
     def _seal_attachments(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
-        """Yields the hashes of the attachments that may contain this organization's copy of a
-        key."""
+        """Yields the hashes of the attachments that may have this organization's copy of a key."""
         place = (name.owner, name.category, name.author, name.epoch)
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:

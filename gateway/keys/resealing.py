@@ -59,8 +59,7 @@ def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[
 
 
 class _PendingReseal(NamedTuple):
-    """The category keys to seal to a patient's new encryption key, which they got at
-    `changed_ms`."""
+    """The category keys to seal to the encryption key that a patient got at `changed_ms`."""
 
     patient: Recipient
     changed_ms: int

@@ -66,9 +66,9 @@ def needed_epochs(
     """Returns the epochs, in order, whose keys must still be granted for the logged `access`.
     `content` is one (category, author) pair that the access read.
 
-    An access to specific records needs the epochs of all their versions, because reading a record
-    includes its history. An access to a whole category needs the current epoch and every earlier
-    one that still has records.
+    An access to specific records needs the epochs of all their versions in that category, because
+    reading a record includes its history. An access to a whole category needs the current epoch and
+    every earlier one that still has records.
     """
     patient = owner_of(access_id)
     current = CATEGORY.get(state, patient, content.category, content.author)

@@ -150,11 +150,11 @@ class KeyRotator:
     # Rotations before a write.
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
-        """Returns the key that encrypts new records for each key name in `names`, after any
+        """Returns the keys that encrypt new records in the categories of `names`, after any
         rotation.
 
-        This organization must already have a key in each category. Raises `Rejected`, `NoQuorum` or
-        `Busy`.
+        A category in which this organization has no key yet is left out. Raises `Rejected`,
+        `NoQuorum` or `Busy`.
         """
         backend = self._submitter.backend
         overdue, current = await backend.in_thread(lambda: self._inspect(names))
@@ -187,7 +187,8 @@ class KeyRotator:
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
         """Rotates those of the given category keys that are no longer safe for writing, or all of
-        them if `force` is true. Raises `NoQuorum` or `Busy`."""
+        them if `force` is true. A rotation that the ledger keeps rejecting is only logged. Raises
+        `NoQuorum` or `Busy`."""
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
             await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], force=force)
 
@@ -211,8 +212,7 @@ class KeyRotator:
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
         """Returns (overdue rotations, key names of the latest epochs) for the category keys
-        `names`. With `force`, every patient's key among them counts as overdue unless it was
-        erased."""
+        `names`. With `force`, every unerased key of a patient counts as overdue."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()

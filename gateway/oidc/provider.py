@@ -67,8 +67,7 @@ class ProviderError(Exception):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
-    """A user authenticated by the provider. `kinds` lists the staff roles that they may use, if
-    any."""
+    """A user authenticated by the provider. `kinds` lists their staff roles, if any."""
 
     subject: str
     name: str | None
@@ -159,7 +158,8 @@ class Provider:
         return person
 
     async def refresh(self, person: Person) -> Person:
-        """Refreshes a user's tokens and returns their current roles. Raises `NotAccepted`."""
+        """Refreshes the tokens and roles of `person`. Raises `NotAccepted` if the provider
+        refuses."""
         tokens = await self._tokens(grant_type="refresh_token", refresh_token=person.refresh_token)
         claims = {"sub": person.subject}
         if tokens.id_token is not None:

@@ -110,8 +110,8 @@ class StaffSessions:
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
         """Extends the validity of the signing key of the staff session `token` by a few minutes.
-        Raises `NoRole` if the user has lost the role `kind`, or the session has used another role.
-        """
+        Raises `NotAccepted` if the session has ended, or `NoRole` if the user lacks the role `kind`
+        or the session has used another role."""
         async with self._session(token).changing:
             session, submitter = self._session(token), self._submitter
             # Requests that cannot succeed must not reach the provider, which all staff share.

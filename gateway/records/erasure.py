@@ -63,7 +63,7 @@ class Eraser:
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
     ) -> None:
-        """Each `forget` callback deletes one component's data, and `database` is then wiped of the
+        """Each `forget` callback deletes one component's data, and `database` is then purged of the
         deleted rows. `indexed()` waits for the record index to catch up. `has_former_database()` is
         true while an old SQLite file remains after a move to PostgreSQL. That file still has the
         data, so no erasure is attested until it is gone."""
@@ -81,7 +81,7 @@ class Eraser:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Deletes the data that `block` erased or moved, and confirms each erasure."""
+        """Deletes the data that `block` erased or moved, and attests each erasure."""
         for erasure in _approved(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":

@@ -47,8 +47,8 @@ class _Holdings:
 
 
 class Inventory:
-    """Tracks each owner's unindexed records. Synchronous methods are blocking and thread-safe, and
-    raise `Erased`, `Unknown` or `Denied` if the owner is erased, unknown or may not be read."""
+    """Tracks each owner's unindexed records. Synchronous methods are blocking and thread-safe.
+    Those with `permissions` raise `Erased`, `Unknown` or `Denied` if the owner may not be read."""
 
     def __init__(
         self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]

@@ -91,7 +91,7 @@ class KnownPatients:
 
         `more` has the (pseudonym, demographics) of patients who are still being registered, and who
         also count as known. Raises `AnotherPerson` if a patient number of `person` belongs only to
-        patients with conflicting demographics.
+        patients with conflicting demographics, or to several different people.
         """
         numbers, state = self.numbers(person), self._state()
         known = [each for number in numbers for each in self._with_number(state, number)]
@@ -120,9 +120,9 @@ class KnownPatients:
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the IDs of the Patient records of the known patient who matches `person`.
 
-        If `person` lacks details that are already known, the list also has the Patient records
-        under pseudonyms that were merged into this patient. That keeps the caller from creating a
-        new, incomplete Patient for someone who already has one.
+        If `person` lacks or changes details that are already known, the list also has the Patient
+        records under pseudonyms that were merged into this patient. That keeps the caller from
+        creating a new, incomplete Patient for someone who already has one.
         """
         patient, state = self.recognize(person), self._state()
         if patient is None:

@@ -56,7 +56,7 @@ _BLANK: Final = bytes(_HEAD_BYTES)
 
 
 class LocalLogBroken(Exception):  # noqa: N818 - says what is the matter
-    """The local log was modified. `line` is 1-based and counts all lines ever logged."""
+    """The local log was modified or not synced. `line` numbers all lines ever logged, from 1."""
 
     code: Final = "local_log.broken"
 
@@ -103,7 +103,7 @@ def _salvage_files(folder: Path, disk: Disk) -> list[str]:
 
 class LocalLog:
     """A thread-safe file that logs record reads before they are on the chain. Once corruption is
-    detected, adding or listing reads raises that error, which the `problem` attribute stores."""
+    detected, adding reads raises that error, which the `problem` attribute stores."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
         """Opens or creates the local log in `folder`. `key` is used to detect tampering."""
@@ -185,7 +185,7 @@ class LocalLog:
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """Returns the logged reads that are not yet on the chain, which must be committed unchanged
         and in order. `known` is the number and hash of the last line that the chain has. Raises
-        `LocalLogBroken`."""
+        `LocalLogBroken`, unless only the file is damaged and lines are still waiting in memory."""
         with self._changing:
             if self.problem is None:
                 self._check_file()
@@ -203,8 +203,7 @@ class LocalLog:
             return tuple(line.action for line in self._lines[self._committed :])
 
     def _has(self, known: LocalLogEntry) -> bool:
-        """Returns whether this log is empty or includes `known`, the last line committed to the
-        chain."""
+        """Returns whether this log is empty or includes `known`, the chain's last line."""
         heads = (self._base.head, *(line.head for line in self._lines))
         return self._entries == 0 or known.head in heads
 
@@ -458,7 +457,7 @@ class LocalLog:
     def _mark_broken(self, broken: LocalLogBroken) -> None:
         self.problem = broken
         _LOG.error(
-            "the local access log was modified, so every read must wait for a block: %s",
+            "the local access log is broken, so every read must wait for a block: %s",
             str(broken),
         )
 

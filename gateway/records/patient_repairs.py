@@ -69,7 +69,7 @@ RECORDS_MAX: Final = 65_536
 """The most records of one pseudonym that a separation examines, which limits its memory. Any
 further records stay where they are, and are reported as unclear."""
 CHANGES_MAX: Final = 4_096
-"""The most identity changes that are read for one patient when looking for earlier proposals."""
+"""How many of the oldest identity changes of a patient are searched for earlier proposals."""
 _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 
@@ -77,9 +77,8 @@ _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
 
 
 class Separation(NamedTuple):
-    """A proposal to separate two people who share a pseudonym. The second person's pseudonym,
-    `other`, gets the `moved` records. `unclear` records fit neither person for certain, and
-    stay."""
+    """A proposal to separate two people who share a pseudonym. The second pseudonym, `other`, gets
+    the `moved` records. `unclear` records were not attributed to either person, and stay."""
 
     change: bytes
     other: bytes
@@ -97,8 +96,7 @@ class _Record:
         return self.versions[-1].retracted
 
     def sealed(self) -> list[tuple[bytes, int]]:
-        """Returns (record ID, version number) for each version that has content (no
-        retractions)."""
+        """Returns (record ID, version number) for each version that is not a retraction."""
         return [(self.id, each.version) for each in self.versions if not each.retracted]
 
 
@@ -432,7 +430,8 @@ class PatientRepairs:
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
-    """Splits `records`, in order, into batches that one transaction each can move."""
+    """Splits `records`, in order, into one batch per transaction. A record with many versions gets
+    its own batch, which may still be too large."""
     chunk: list[_Record] = []
     for each in records:
         if chunk and sum(len(one.versions) for one in (*chunk, each)) > _CHUNK_VERSIONS:

@@ -67,9 +67,9 @@ class Requester:
 class Group:
     """All records of one owner with the same category and author.
 
-    `decision` covers the whole group. It is None for records that belong to an organization rather
-    than a patient, which every member may read. `per_record` is true if the group is denied as a
-    whole, but a consent limited to a period may permit some of its records.
+    `decision` covers the whole group. It is None for an organization's own records, which every
+    member may read, unless they are erased or the reader is blocked. `per_record` is true if the
+    group is denied as a whole, but a consent limited to a period may permit some of its records.
     """
 
     owner: bytes
@@ -210,13 +210,14 @@ class Permissions:
         return Group(owner, category, author, decision, per_record)
 
     def _has_data_period(self, target: Target) -> bool:
-        """Returns whether the patient in `target` has given the requester an active consent that is
-        limited to the records written in some period."""
+        """Returns whether the patient in `target` has given the requester an unrevoked consent that
+        is limited to the records written in some period."""
         consents = self._consents(target.patient)
         return any(each.effect == "permit" and each.data_period is not None for each in consents)
 
     def _consents(self, patient: bytes) -> Iterator[ConsentEntry]:
-        """Yields the active consents of `patient` that name the requester or their organization."""
+        """Yields the consents of `patient` to the requester or their organization that the ledger
+        lists as active. Some may have expired or not begun."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
             listed = ACTIVE_CONSENTS.get(self._state, patient, grantee)
             for consent in listed.consents if listed is not None else ():
@@ -378,9 +379,9 @@ class Permissions:
     # Decisions.
 
     def decision(self, record: bytes) -> Decision | None:
-        """Returns the access decision for `record`. Returns None if it belongs to an organization
-        rather than a patient, because every member may read it. Raises `Unknown` if the record does
-        not exist or is hidden from the requester."""
+        """Returns the access decision for `record`. Returns None for an organization's record,
+        which every member may read, unless it is erased or the requester is blocked. Raises
+        `Unknown` if the record does not exist or is hidden from the requester."""
         target = target_of(self._state, record)
         if target is None or self.hides(record):
             raise Unknown
@@ -392,7 +393,7 @@ class Permissions:
         )
 
     def _basis(self, target: Target) -> Basis | None:
-        """Returns the legal basis for reading the record or category `target`, or None if an
+        """Returns the grounds for reading the record or category `target`, or None if an
         organization owns it. Raises `Denied` or `Erased` if it may not be read."""
         decision = self._decision(target)
         if decision is not None and not decision.permit:

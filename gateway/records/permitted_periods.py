@@ -20,8 +20,7 @@ from ledger.state import DecodedState
 ANY_STAFF: Final = b""
 """The reader ID that stands for all staff whom a patient's consents do not name individually."""
 END_MS: Final = (1 << 43) - 1
-"""The end of an open-ended period: the latest time (in 2248) that fits into a search index row
-id."""
+"""The end of an open-ended period: the latest time (in 2248) that fits into a row id."""
 GRANTEES_MAX: Final = 4_096
 """The most different grantees that one patient's consents can name before `named_staff` fails."""
 _DECISION_COST: Final = 10

@@ -151,9 +151,9 @@ class AuditedReader:
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
-        """Returns the access decision for `record`. Returns None if it belongs to an organization
-        rather than a patient, because every member may read it. Raises `Unknown` if the record does
-        not exist or is hidden from `requester`."""
+        """Returns the access decision for `record`. Returns None for an organization's record,
+        which every member may read, unless it is erased or `requester` is blocked. Raises `Unknown`
+        if the record does not exist or is hidden from `requester`."""
         return await self._evaluate(requester, lambda permissions: permissions.decision(record))
 
     # Reads.
@@ -599,8 +599,8 @@ class AuditedReader:
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Makes one attempt to log the reads in `plans`, and returns those that the ledger
-        accepted."""
+        """Makes one attempt to log the reads in `plans`, locally if there is no quorum. Maps each
+        to its outcome, but leaves out those that the ledger rejected."""
         claims = _claims(requester, plans)
         if not self._backend.can_commit():
             return await self._defer(claims)

@@ -1,8 +1,8 @@
 """Plans the ids, owners, references and order of a transaction's writes (FHIR R4 §3.1.0.11.2).
 
 This module does no I/O. The caller runs the bundle's conditional searches, assigns ids to new
-resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT, then reads. If
-anything is wrong, one error lists every issue.
+resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT, then reads.
+Planning stops after the first stage with issues, and one error lists them all.
 
 A bundle may cover several patients, so each step names its resource's owner, whose category key
 must encrypt that resource. A batch is planned as one transaction per entry.
@@ -117,8 +117,7 @@ class EntryNames:
         self.entries = unique | self.entries
 
     def find(self, reference: str, source: Entry) -> Entry | None:
-        """Returns the bundle entry that `reference`, found in the entry `source`, points to, if
-        any."""
+        """Returns the bundle entry that `reference` in the entry `source` points to, or None."""
         names = _candidate_names(reference, source)
         return next((self.entries[each] for each in names if each in self.entries), None)
 
@@ -212,16 +211,15 @@ class _Planning:
         return action, existing_id
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
-        """Returns the id that the conditional search `query` found, or None. If it found several,
-        also records an error at the FHIRPath `place`."""
+        """Returns the first id that the conditional search `query` found, or None. If it found
+        several, also records an error at the FHIRPath `place`."""
         matches = self.found[Lookup(resource_type, query)]
         if len(matches) > 1:
             self.conflicts.append(_several(place))
         return matches[0] if matches else None
 
     def check_overlaps(self) -> None:
-        """Checks that no resource is changed twice in one FHIR transaction (FHIR R4
-        §3.1.0.11.2)."""
+        """Checks that the FHIR transaction changes no resource twice (FHIR R4 §3.1.0.11.2)."""
         seen: set[tuple[str, str]] = set()
         conditions: set[tuple[str, Pairs]] = set()
         deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
@@ -298,7 +296,7 @@ class _Planning:
 
     def recognize(self) -> None:
         """Turns a bundle entry that creates an already stored Patient into an update of that
-        resource."""
+        resource or, if the entry may not replace it or another entry updates it, into `keep`."""
         planned = set(self.actions.values())
         for entry in filter(_is_patient, self.entries):
             action, matched = self.actions[entry.index]

@@ -129,10 +129,7 @@ class _Rewriting:
 
 def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, list[Issue]]:
     """Returns `resource` with each reference, URI and link passed through `replace`, and any
-    issues.
-
-    `path` is the resource's FHIRPath, for error locations. The original is not modified.
-    """
+    issues. The original is not modified. `path` is its FHIRPath, for error locations."""
     definition = resource_definition(str(resource.get("resourceType")))
     assert definition is not None, "a validated resource must have a known type"
     work = _Rewriting(replace)

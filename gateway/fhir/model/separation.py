@@ -35,7 +35,8 @@ class StoredRecord:
 @dataclass(frozen=True, slots=True)
 class Separation:
     """How to split two people's mixed-up records. `moved` lists those that go to the other person,
-    with Patient resources last. `unclear` lists those that could belong to either, which stay."""
+    with Patient resources last. `unclear` lists those that could belong to either, which stay. It
+    is empty if no Patient moves."""
 
     moved: tuple[bytes, ...]
     unclear: tuple[bytes, ...]
@@ -45,8 +46,8 @@ def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes])
     """Decides which `records` filed under one pseudonym must move to a second person.
 
     Those in `chosen` always move. Any other record moves if the Patient that it is about moves. If
-    it names none, it is treated like the Patient written in the same transaction or, failing that,
-    like the resources that refer to it.
+    its subject is missing or unclear, it is treated like the Patient written in the same
+    transaction or, failing that, like the resources that refer to it.
     """
     patients = [each for each in records if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}

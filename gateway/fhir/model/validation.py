@@ -1,4 +1,4 @@
-"""Validates FHIR R4 resources, and reports every issue with its position.
+"""Validates FHIR R4 resources, and reports each issue with its position, up to a limit.
 
 It checks for unknown elements, JSON types, cardinality, choices of types, primitives, references,
 required bindings and invariants. It works directly on the JSON, so decimals are never rounded. A

@@ -47,8 +47,8 @@ _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 
 def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
     """Splits each FHIR search in `searches` into one for current resources and one for past ones,
-    whose search parameter named `status` has one of the remaining arguments as its value. Searches
-    for current resources come first, so that a long history cannot displace them."""
+    whose search parameter `status` has a value in `*past`. Searches for current resources come
+    first, so that a long history cannot displace them."""
     parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
     return tuple(f"{search}&{part}" for part in parts for search in searches)
 

@@ -36,7 +36,7 @@ from ledger.state import decoded
 MATCHES_MAX: Final = 200
 """The most resources that one search adds to a summary section. A note says if some are omitted."""
 SUPPORTING_MAX: Final = 1_000
-"""The most referenced resources, such as Medications, that are added to a patient summary."""
+"""The most referenced records that a summary examines for Medications, Devices and the like."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 
@@ -123,8 +123,8 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
 
 
 def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
-    """Returns the items of `read`, the decrypted records by ID, that are among `records` and whose
-    status does not mark them as withdrawn. The search cannot filter out withdrawn ones, because
+    """Returns the decrypted records in `read` whose IDs are in `records`, except those that are
+    stopped, canceled or entered in error. The search cannot filter out all of those, because
     DeviceUseStatement has no `status` search parameter."""
     opened = {each: read[each] for each in records if each in read}
     return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}

@@ -54,8 +54,7 @@ Operand: TypeAlias = TokenOperand | TextOperand | DateOperand | NumberOperand | 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """A search criterion that matches if one of the parameter's values matches a value in the
-    query."""
+    """A search criterion that matches if any value of `parameter` matches any of `operands`."""
 
     parameter: Parameter
     modifier: Modifier
@@ -81,8 +80,7 @@ class Missing:
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """A chained search such as `subject.name=x`. `branches` has a criterion for each target
-    type."""
+    """A chained search such as `subject.name=x`. `branches` has a criterion per target type."""
 
     parameter: Parameter
     branches: tuple[tuple[str, "Criterion"], ...]

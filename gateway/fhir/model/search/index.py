@@ -40,7 +40,7 @@ class SearchItem:
 class Position(NamedTuple):
     """Where a search resumes. The previous page ended with record `after`, written at `after_ms`.
     If that record no longer matches, a sorted search skips `offset` matches instead. Versions newer
-    than `bound_ms` are ignored, so that pages stay consistent.
+    than `bound_ms` are ignored unless they were moved, so that pages stay consistent.
 
     `checksum` detects results that change between pages. It is the sum of the timestamps of all
     matches (only of earlier pages, when listing one patient's records). If there are too many to

@@ -39,8 +39,8 @@ _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
 def seal_position(
     position: Position, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> str:
-    """Encodes `position` as a page token authenticated with `key`. It is valid only for the query
-    whose hash is `digest`, and for the caller and purpose of use in `reader`."""
+    """Encodes `position` as a page token encrypted with `key`. It is valid only for the query whose
+    hash is `digest`, and for the caller and purpose of use in `reader`."""
     body = _PAGE.encode(_Page(digest, now_ms, *position))
     return seal_page(body, key, _DOMAIN, reader)
 

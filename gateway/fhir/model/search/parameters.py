@@ -69,6 +69,5 @@ def unqualified(name: str) -> str:
 
 
 def code_first(parameter: Parameter) -> bool:
-    """Returns a sort key that puts the code part of a composite search parameter before its value
-    part."""
+    """Returns a sort key that puts the code of a composite search parameter before its value."""
     return parameter.kind != "token"

@@ -30,8 +30,8 @@ def fold(text: str) -> str:
 
 
 def name_endings(name: str) -> list[str]:
-    """Returns a person's normalized `name` without its first word, without its first two words, and
-    so on, so that a search for `berg` finds `van der Berg`."""
+    """Returns a person's normalized `name` without its first word, without its first two, and so on
+    up to seven, so that a search for `berg` finds `van der Berg`."""
     starts = islice(_NAME_WORD.finditer(name), 1, _NAME_WORDS_MAX)
     return [fold(name[each.start() :]) for each in starts]
 
