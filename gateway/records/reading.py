@@ -30,7 +30,7 @@ from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
 from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
-from gateway.records.permissions import PAGE, Basis, Group, Permissions, ReadPlan, Requester
+from gateway.records.permissions import PAGE, Basis, Permissions, ReadPlan, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
@@ -144,11 +144,6 @@ class AuditedReader:
         at_ms = self._submitter.next_block_ms()
         with self._backend.store.snapshot() as state:
             yield Permissions(state, requester, self._submitter.member, at_ms)
-
-    async def groups(self, requester: Requester, owner: bytes) -> tuple[Group, ...]:
-        """Returns the access decision for `requester` on each category and author of the records of
-        `owner`, a patient or organization. Raises `Unknown` if `owner` is unknown."""
-        return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
         """Returns the access decision for `record`. Returns None for an organization's record,

@@ -20,7 +20,8 @@ from gateway.errors import (
 from gateway.fhir.http.resources import resource_of
 from gateway.fhir.model.demographics import Demographics
 from gateway.records import reading
-from gateway.records.permissions import Requester
+from gateway.records.permissions import Group, Requester
+from gateway.records.reading import AuditedReader
 from ledger.access import patient_queries
 from ledger.access.accesses import REPEAT_MS
 from ledger.ids import new_case_id
@@ -34,6 +35,11 @@ from tests.gateway.harness import DAY_MS, Harness
 from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
+
+
+def groups_of(reader: AuditedReader, requester: Requester, owner: bytes) -> tuple[Group, ...]:
+    with reader.permissions_for(requester) as permissions:
+        return permissions.groups(owner)
 
 
 async def test_author_read_is_logged(harness: Harness) -> None:
@@ -321,7 +327,7 @@ async def test_reading_all_records_omits_denied_categories(harness: Harness) -> 
         (await harness.b.reader.open_groups(harness.b.requester(), harness.anna.principal)).values()
     )
     assert [each.record for each in opened] == [record]
-    groups = await harness.b.reader.groups(harness.b.requester(), harness.anna.principal)
+    groups = groups_of(harness.b.reader, harness.b.requester(), harness.anna.principal)
     assert {each.category: each.permit for each in groups} == {
         category: True,
         sensitive.name.category: False,
@@ -338,7 +344,7 @@ async def test_data_period_consent_is_evaluated_per_record(harness: Harness) -> 
         data_period=Period(start_ms, start_ms + 90 * DAY_MS), standing=(harness.general,)
     )
     requester = harness.b.requester()
-    (group,) = await harness.b.reader.groups(requester, harness.anna.principal)
+    (group,) = groups_of(harness.b.reader, requester, harness.anna.principal)
     assert (group.permit, group.per_record) == (False, True)
     opened = tuple((await harness.b.reader.open_groups(requester, harness.anna.principal)).values())
     assert [each.content for each in opened] == [b"late"]
@@ -428,7 +434,7 @@ async def test_nonexistent_record_or_patient_is_unknown(harness: Harness) -> Non
     with pytest.raises(Unknown):
         await harness.a.reader.open(harness.a.requester(), [bytes(32)])
     with pytest.raises(Unknown) as unknown:
-        await harness.a.reader.groups(harness.a.requester(), bytes(16))
+        groups_of(harness.a.reader, harness.a.requester(), bytes(16))
     assert unknown.value.code == "patient.unknown"
     with pytest.raises(Unknown):
         await harness.a.reader.decision(harness.a.requester(), bytes(32))
@@ -461,7 +467,7 @@ async def test_organization_records_are_readable_by_all_members_without_logging(
         (opened,) = await hospital.reader.open(hospital.requester(), [ward])
         assert opened.content == b'{"resourceType":"Location"}'
         assert (opened.access, opened.transaction) == (None, None)
-        (group,) = await hospital.reader.groups(hospital.requester(), owner)
+        (group,) = groups_of(hospital.reader, hospital.requester(), owner)
         assert (group.permit, group.decision) == (True, None)
         assert len(await hospital.reader.open_groups(hospital.requester(), owner)) == 1
     assert harness.height() == height
