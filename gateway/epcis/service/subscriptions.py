@@ -22,6 +22,7 @@ import aiohttp
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import run_with_retries
@@ -450,8 +451,8 @@ def _initial(value: Value, now_ms: int) -> int:
     if value is None:
         return now_ms
     at_ms = time_ms(value) if isinstance(value, str) else None
-    if at_ms is None or at_ms < 0:
-        raise invalid_controls("a time with a UTC offset", "initialRecordTime")
+    if at_ms is None or not 0 <= at_ms <= MILLISECONDS_MAX:
+        raise invalid_controls("a time from 1970 to 9999 with a UTC offset", "initialRecordTime")
     return at_ms
 
 

@@ -336,6 +336,7 @@ async def test_subscription_survives_a_restart(
         {"stream": None, "schedule": {"month": "2", "dayOfMonth": "30"}},
         {"reportIfEmpty": "yes"},
         {"initialRecordTime": "yesterday"},
+        {"initialRecordTime": "9999-12-31T23:59:59-01:00"},
         {"signatureToken": 5},
         {"secret": "x"},
     ],
