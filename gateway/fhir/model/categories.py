@@ -63,8 +63,10 @@ class Stored(Protocol):
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
     """Returns the id of the category of `owner` that a `meta.tag` of `resource` selects by name or
-    by hex id, or None if there is no such tag."""
-    found = (derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource))
+    by hex id, or None if there is no such tag. Of several, `restricted` wins, or else the first."""
+    found = [derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource)]
+    if (restricted := restricted_category(owner)) in found:
+        return restricted
     return next(filter(None, found), None)
 
 

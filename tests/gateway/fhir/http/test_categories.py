@@ -131,6 +131,18 @@ async def test_writer_can_keep_an_allergy_in_the_general_category(harness: Harne
     assert categories(harness, *written) == [GENERAL]
 
 
+async def test_restricted_tag_wins_over_an_earlier_category_tag(harness: Harness) -> None:
+    _, _, liz = await liz_of(harness)
+    tags = [{"system": CATEGORY, "code": each} for each in (SUMMARY, RESTRICTED)]
+    old, new = await write(
+        harness,
+        about("Condition", liz, meta={"tag": tags[:1]}),
+        about("Condition", liz, meta={"tag": tags}),
+    )
+    await patch(harness, old, meta={"tag": tags})
+    assert categories(harness, old, new) == [RESTRICTED, RESTRICTED]
+
+
 async def test_medication_enters_the_summary_when_it_becomes_active_and_stays(
     harness: Harness,
 ) -> None:
