@@ -255,7 +255,7 @@ def _truncated(page: Page) -> Iterable[Issue]:
             "search.truncated",
             "some included resources were omitted",
             ("http._include",),
-            "request a smaller page with _count",
+            "request a smaller page with _count, or follow deeper references in another search",
             "warning",
         )
 

@@ -44,7 +44,7 @@ STAMPED_MAX: Final = 10_000
 """How many changed resources a search checks to see whether its earlier pages lack a match. If more
 have changed, it assumes that they do."""
 ITERATIONS_MAX: Final = 3
-"""The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
+"""The most extra rounds of `:iterate` includes. If more would follow, the response warns of it."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
 """The types listed first among a patient's records, so that the first page can give a summary."""
 _SUMMED_BITS: Final = (1 << 32) - 1
@@ -361,7 +361,7 @@ def _included(
         if len(found) > INCLUDED_MAX:
             return tuple(found[:INCLUDED_MAX]), True
         steps = [each for each in steps if each[0].iterate]
-    return tuple(found), False
+    return tuple(found), bool(_round(sql, page, [statement for _, statement in steps], seen, limit))
 
 
 def _round(

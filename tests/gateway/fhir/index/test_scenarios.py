@@ -255,6 +255,15 @@ def test_included_resources_are_limited_per_page(
     assert page.truncated
 
 
+def test_includes_beyond_the_last_iteration_are_reported(
+    archive: Archive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    query = "code=8302-2&_include=Observation:encounter&_include:iterate=Encounter:practitioner"
+    for iterations, truncated in ((1, False), (0, True)):
+        monkeypatch.setattr(search_module, "ITERATIONS_MAX", iterations)
+        assert archive.ask("Observation", query).truncated == truncated
+
+
 def test_sort_order(archive: Archive) -> None:
     search = archive.search
     assert search("Observation", "_sort=date") == ["pressure", "height", "weight"]
