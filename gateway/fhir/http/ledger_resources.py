@@ -17,6 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace as replace_fields
 
+from client.fhir_json import Value
 from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
 from gateway.fhir.http import patient_searches
 from gateway.fhir.http.context import RequestContext, Resource
@@ -247,6 +248,10 @@ def _ids(query: Query) -> list[str]:
     return [each for name, value in query.used if name == "_id" for each in value.split(",")]
 
 
+def _has_id(query: Query, fhir_id: Value) -> bool:
+    return all(fhir_id in value.split(",") for name, value in query.used if name == "_id")
+
+
 def _named(
     builder: _ResourceBuilder, state: EntryReader, resource_type: str, fhir_id: str
 ) -> Iterator[_Candidate]:
@@ -338,6 +343,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     query, tip_ms = await with_merged(context, query), context.gateway.submitter.tip_ms()
     is_provenance = query.type == "Provenance"
     candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
+    candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
     _check_bounded(candidates)
     built = {each.key: each.resource for each in candidates}
     for _ in range(ATTEMPTS_MAX):
@@ -596,8 +602,8 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
     if named is None:
         raise unknown()
     record, version = named
-    entries = await context.in_thread(lambda: _versions(context, [record]))
-    entry = next((each for _, each in entries if each.version == version), None)
+    state = context.call.backend.store.state
+    entry = await context.in_thread(lambda: queries.record_version(state, record, version))
     if entry is None:
         raise unknown()
     resource_type = await _type_for(context, record)
@@ -632,21 +638,10 @@ def _build(context: RequestContext, work: Callable[[_ResourceBuilder], Resource]
         return work(_ResourceBuilder(context, DecodedState(snapshot)))
 
 
-def _versions(context: RequestContext, records: Sequence[bytes]) -> list[tuple[bytes, RecordEntry]]:
-    with context.call.backend.store.snapshot() as state:
-        return [
-            (record, entry)
-            for record in records
-            for entry in queries.record_versions(state, record, LEDGER_SCAN_MAX)
-        ]
-
-
 async def _find_provenance(context: RequestContext, query: Query) -> list[_Candidate]:
     records = await _targets(context, query)
     context = await context.logged({*map(owner_of, records)})
-    candidates = await context.in_search_thread(lambda: _provenances(context, records))
-    ids = set(_ids(query))
-    return [each for each in candidates if not ids or each.resource["id"] in ids]
+    return await context.in_search_thread(lambda: _provenances(context, records))
 
 
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
@@ -696,7 +691,7 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
             resource_type = view.visible_type(record)
             if resource_type is None:
                 continue
-            for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX):
+            for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX + 1):
                 key = record + entry.version.to_bytes(4, "big")
                 built_resource = builder.provenance(record, entry, resource_type)
                 found.append(_Candidate(key, built_resource))

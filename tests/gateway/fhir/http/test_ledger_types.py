@@ -2,7 +2,11 @@
 
 from base64 import b64decode
 
+import pytest
+
 from chain.receipt import RECEIPT
+from gateway.fhir.http import ledger_resources
+from gateway.fhir.model.identity import provenance_id
 from ledger.schema.consent import ACCESS_REQUEST
 from tests.gateway.http.harness import Harness
 from tests.gateway.http.sample_resources import proposed
@@ -129,3 +133,24 @@ async def test_provenance_has_the_receipt(harness: Harness) -> None:
     assert (await harness.a.get(f"/Provenance?patient={pseudonym.hex()}")).document["total"] == 2
     assert (await harness.a.get("/Provenance")).status == 400
     assert (await harness.b.get(f"/Provenance/{origin['id']}")).status == 403
+
+
+async def test_provenance_of_a_long_history_is_never_silently_cut_off(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await harness.liz()
+    record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
+    changed = await harness.a.ask("PATCH", f"/Observation/{record}", resource={"status": "amended"})
+    assert changed.status == 200
+    monkeypatch.setattr(ledger_resources, "LEDGER_SCAN_MAX", 1)
+    latest = await harness.a.get(f"/Provenance/{provenance_id(bytes.fromhex(record), 2)}")
+    every = await harness.a.get(f"/Provenance?target=Observation/{record}")
+    assert (latest.status, every.status) == (200, 403)
+
+
+async def test_repeated_id_parameters_must_all_match(harness: Harness) -> None:
+    pseudonym, _ = await harness.liz()
+    found = await harness.a.get(f"/Provenance?patient={pseudonym.hex()}")
+    one, other = (each["id"] for each in found.resources)
+    for query, total in ((f"{one}&_id={other}", 0), (f"{one},{other}&_id={one}", 1)):
+        assert (await harness.a.get(f"/Provenance?_id={query}")).document["total"] == total
