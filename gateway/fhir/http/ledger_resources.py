@@ -126,7 +126,7 @@ class _ResourceBuilder:
         self.party, self.member = parties.party, parties.member
         self.our_member = context.gateway.submitter.member
         self._reader = context.requester.principal
-        self._is_service = context.call.authenticated.kind == "service"
+        self._is_service = context.is_service
         self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
         self._known: dict[bytes, bool] = {}
         self._permissions = context.permissions(state)

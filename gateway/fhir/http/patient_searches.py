@@ -139,7 +139,7 @@ def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
 
 
 def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
-    is_person = _is_person(context)
+    is_person = not context.is_service
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
     if context.requester.is_app and any(map(_lists_shared, by_type)):
         text = "an app cannot use _revinclude to list the resources that organizations own"
@@ -193,7 +193,7 @@ def is_unlogged(context: RequestContext, query: Query) -> bool:
 def may_search(context: RequestContext, view: View, query: Query) -> bool:
     """Returns whether the caller may run `query`. Only services may search without naming a
     patient. `view` is the caller's snapshot of the record index."""
-    return not _is_person(context) or _names_patient(view.state, query)
+    return context.is_service or _names_patient(view.state, query)
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
@@ -206,7 +206,7 @@ def check_names_patient(context: RequestContext, view: View, query: Query) -> No
 def check_history(context: RequestContext, types: Iterable[str]) -> None:
     """Raises `FhirProblem` (403) if a human user requests the history of a clinical type."""
     is_allowed = ADMINISTRATIVE_TYPES.issuperset(types) and not context.requester.is_app
-    if _is_person(context) and not is_allowed:
+    if not context.is_service and not is_allowed:
         raise problem(
             403,
             "search.no_person",
@@ -219,7 +219,7 @@ def check_history(context: RequestContext, types: Iterable[str]) -> None:
 def log_search(context: RequestContext, query: Query, found: int) -> None:
     """Writes a human user's search and its number of matches to the node's log. Searches of every
     type are logged, because `_has` can reach patients from any type."""
-    if _is_person(context):
+    if not context.is_service:
         _log(context, query, f"{found} found")
 
 
@@ -250,10 +250,6 @@ def _check_administrative(context: RequestContext, query: Query) -> None:
         if query.type == "Patient"
         else "add the patient parameter with the patient's id, or a chain such as patient.name",
     )
-
-
-def _is_person(context: RequestContext) -> bool:
-    return context.call.authenticated.kind != "service"
 
 
 def _names_patient(state: DecodedState, query: Query) -> bool:

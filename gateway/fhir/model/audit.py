@@ -8,7 +8,14 @@ from collections.abc import Callable
 from typing import Final
 
 from client.fhir_json import Value
-from gateway.fhir.model.identity import access_id, case_id, consent_id, instant, record_id
+from gateway.fhir.model.identity import (
+    CONSENT_BYTES,
+    access_id,
+    case_id,
+    consent_id,
+    instant,
+    record_id,
+)
 from gateway.fhir.model.names import (
     ACT_REASON,
     CATEGORY,
@@ -32,7 +39,6 @@ _EVENT_TYPE: Final = "http://terminology.hl7.org/CodeSystem/audit-event-type"
 _INTERACTION: Final = "http://hl7.org/fhir/restful-interaction"
 _ENTITY_TYPE: Final = "http://terminology.hl7.org/CodeSystem/audit-entity-type"
 _OBJECT_ROLE: Final = "http://terminology.hl7.org/CodeSystem/object-role"
-_CONSENT_BYTES: Final = 48
 SUCCESS: Final = "0"
 
 TypeOf = Callable[[bytes], str | None]
@@ -110,7 +116,7 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
     if entry.cited is not None:
         cited = (
             f"Consent/{consent_id(entry.cited)}"
-            if len(entry.cited) == _CONSENT_BYTES
+            if len(entry.cited) == CONSENT_BYTES
             else case_id(entry.cited)
         )
         detail.append({"type": entry.basis, "valueString": cited})

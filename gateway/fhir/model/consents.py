@@ -1,8 +1,8 @@
 """Converts between the ledger's consents and access requests and FHIR Consent (R4 §6.2).
 
 A ledger consent is one permission or denial for one grantee. A Consent that expresses more is
-rejected rather than partly stored. An `active` Consent is granted by the patient. A `proposed` or
-`draft` one is posted by someone else, and becomes an access request.
+rejected rather than partly stored. Only a `proposed` or `draft` Consent can be posted, and it
+becomes an access request. Patients grant consent with their own keys, not through FHIR.
 """
 
 import re
@@ -82,16 +82,6 @@ _PROVISION_ACCEPTED: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Grant:
-    """A consent to grant, parsed from an `active` Consent resource. `grantee` is a clinician's
-    principal ID or an organization's owner ID."""
-
-    patient: bytes
-    grantee: bytes
-    provision: Provision
-
-
-@dataclass(frozen=True, slots=True)
 class Draft:
     """A request for a patient's consent, parsed from a `proposed` Consent resource."""
 
@@ -159,21 +149,6 @@ def request_resource(request: bytes, entry: RequestEntry, organization: Member) 
         granted = {"reference": f"Consent/{consent_id(entry.consent)}"}
         found["extension"] = [extension("granted-consent", valueReference=cast("Value", granted))]
     return found
-
-
-def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
-    """Parses a validated `active` Consent into the consent to grant. Dates without a time are in
-    `zone`. Raises `FhirProblem` (422) listing every element that the ledger cannot represent."""
-    reader = _ConsentReader(resource, zone)
-    reader.expect_status("active")
-    reader.frame()
-    grantee = reader.grantee()
-    provision = reader.provision()
-    patient = reader.patient()
-    reader.raise_issues()
-    assert patient is not None
-    assert grantee is not None
-    return Grant(patient, grantee, provision)
 
 
 def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft:

@@ -233,16 +233,15 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
     )
 
 
-def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
-    """Converts a ledger rejection to a `FhirProblem`. Further arguments give the error's location
-    in the FHIR request, because the client never sees the ledger transaction."""
+def from_rejected(error: Rejected) -> FhirProblem:
+    """Converts a ledger rejection to a `FhirProblem`. It has no error location, because the client
+    never sees the ledger transaction that the rejection points into."""
     explained = REJECTIONS.get(error.code)
     status, code = _of_rejection(error.code)
     return problem(
         status,
         error.code,
         explained.rule if explained else "the ledger rejected this request",
-        *expression,
         code=code,
         fix=explained.fix if explained else "",
     )
@@ -251,11 +250,7 @@ def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
 def from_denial(decision: Decision, *expression: str) -> FhirProblem:
     """Returns the error for a denied read: 403, or 410 if the record has been erased."""
     assert not decision.permit
-    return from_denial_reason(decision.why, *expression)
-
-
-def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
-    """Returns the FHIR error for a read denied for the reason `why`: 403, or 410 if erased."""
+    why = decision.why
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
     return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_fix_for(why))

@@ -1,5 +1,6 @@
 """Conversion of the ledger's consents and requests to Consent resources, and back."""
 
+from datetime import UTC
 from typing import Any
 
 import pytest
@@ -56,10 +57,15 @@ def provision(**members: Any) -> dict[str, Value]:
     return {name: value for name, value in (found | members).items() if value is not None}
 
 
-def rejected_elements(resource: dict[str, Value], *, draft: bool = False) -> list[str]:
+def proposed(**members: Any) -> dict[str, Value]:
+    """Returns a consent that a request can express, with `members` overridden."""
+    return shown(entry(valid_from_ms=0), **{"status": "proposed"} | members)
+
+
+def rejected_elements(resource: dict[str, Value]) -> list[str]:
     """Returns the expressions of the elements that the ledger cannot represent."""
     with pytest.raises(FhirProblem) as found:
-        consents.to_draft(resource, "hospital-b") if draft else consents.to_grant(resource)
+        consents.to_draft(resource, "hospital-b")
     assert found.value.status == 422
     return [each.expression[0] for each in found.value.issues]
 
@@ -145,7 +151,11 @@ def test_consent_round_trips_through_fhir(
     assert validate(resource) is None
     again = parse(canonical(resource))
     assert isinstance(again, dict)
-    assert consents.to_grant(again) == consents.Grant(
+    reader = consents._ConsentReader(again, UTC)
+    reader.frame()
+    read = reader.patient(), reader.grantee(), reader.provision()
+    reader.raise_issues()
+    assert read == (
         PATIENT,
         CLINICIAN if clinician else organization_owner("hospital-b"),
         Provision(effect, purposes, categories, data_period, start_ms, end_ms),
@@ -249,9 +259,7 @@ def test_answered_request_shows_the_outcome() -> None:
 def test_rejects_elements_that_a_request_cannot_express(
     members: dict[str, Any], where: str
 ) -> None:
-    assert where in rejected_elements(
-        shown(entry(), **{"status": "proposed"} | members), draft=True
-    )
+    assert where in rejected_elements(proposed(**members))
 
 
 # Consents that the ledger cannot express.
@@ -275,7 +283,7 @@ def test_rejects_elements_that_a_request_cannot_express(
          "Consent.modifierExtension"),
         ({"text": {"status": "additional", "div": "<div>but not on Sundays</div>"}},
          "Consent.text"),
-        ({"provision": provision(actor=None)}, "Consent.provision.actor"),
+        ({"provision": provision(actor=[])}, "Consent.provision.actor"),
         ({"provision": provision(actor=[{}, {}])}, "Consent.provision.actor"),
         ({"provision": provision(actor=[{"reference": {"reference": "Organization/1"}}])},
          "Consent.provision.actor[0].reference.identifier"),
@@ -306,19 +314,18 @@ def test_rejects_elements_that_a_request_cannot_express(
 def test_rejects_elements_that_the_ledger_cannot_express(
     members: dict[str, Any], where: str
 ) -> None:
-    assert where in rejected_elements(shown(entry(), **members))
+    assert where in rejected_elements(proposed(**members))
 
 
 def test_reports_all_inexpressible_elements_together() -> None:
-    resource = shown(
-        entry(),
+    resource = proposed(
         identifier=[{"value": "1"}],
-        provision=provision(code=[{"text": "a"}], actor=[]),
+        provision=provision(code=[{"text": "a"}], purpose=None, period=None),
     )
     assert rejected_elements(resource) == [
-        "Consent.identifier", "Consent.provision.code", "Consent.provision.actor",
+        "Consent.identifier", "Consent.provision.code", "Consent.provision.purpose",
     ]  # fmt: skip
 
 
 def test_rejects_a_consent_without_a_provision() -> None:
-    assert rejected_elements(shown(entry(), provision=None)) == ["Consent.provision.actor"]
+    assert rejected_elements(proposed(provision=None)) == ["Consent.provision.purpose"]
