@@ -53,7 +53,7 @@ class TooLarge(ReadError):
 
 
 class Unreadable(ReadError):
-    """The ciphertext failed verification against the chain; `code` names the failed check."""
+    """The content failed verification or is not valid FHIR; `code` names the failed check."""
 
 
 class Unavailable(ReadError):

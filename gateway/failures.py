@@ -89,7 +89,7 @@ class Failures:
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
         """Durably records that a block consumer failed on the action at the chain position `place`,
-        and schedules a retry. The delay doubles with each failure."""
+        and schedules a retry. The delay doubles with each failure, up to an hour."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))

@@ -19,7 +19,7 @@ from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""Maximum number of (field, value) pairs indexed per event. Any more are ignored."""
+"""The most (field, value) pairs indexed per event. A query for any further pair misses it."""
 WORD_BYTES_MAX: Final = 2_048
 """Lists such as `/bizSteps` omit longer values. PostgreSQL can index only about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
@@ -58,7 +58,8 @@ SCHEMA: Final = Schema(
 
 
 class Listing(NamedTuple):
-    """The rows that one event has in the event index."""
+    """One event's rows in the event index. `keys` are its hashed index terms, and `words` has
+    (hash, field, value) for the lists such as `/bizSteps`."""
 
     number: int
     event_ms: int
@@ -76,7 +77,7 @@ class Position(NamedTuple):
 
 
 class Candidate(NamedTuple):
-    """An event that may match a query, with its position in the sort order."""
+    """An event that may match a query. `differs` is true if its document contradicts the ledger."""
 
     position: Position
     differs: bool

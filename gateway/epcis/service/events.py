@@ -98,9 +98,9 @@ class Events:
     ) -> Page:
         """Returns the next `events_max` matches after `position`, up to event number `bound`.
 
-        The page is cut short once `SCANNED_EVENTS_MAX` events have been decrypted. Events that are
-        not downloaded yet are skipped, unless `complete` is set: then they raise `Busy`, and the
-        search has no time limit.
+        The page ends early once `SCANNED_EVENTS_MAX` events have been decrypted. Events that are
+        not downloaded yet are skipped. If `complete` is set, they raise `Busy` instead, and the
+        search has no time limit. The search counts toward `caller`'s share of the search threads.
         """
         found: list[ResultEvent] = []
         last = position
@@ -240,8 +240,8 @@ class Events:
         return await self._backend.in_thread(look)
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
-        """Decrypts the events with these `numbers`. An event that is not downloaded yet is skipped,
-        or raises `Busy` if `complete` is true."""
+        """Decrypts the events with these `numbers` that the organization can read. An event that
+        is not downloaded yet is skipped, or raises `Busy` if `complete` is true."""
         found: list[Opened | Missing] = await self._documents.open(numbers, list)
         opened = [each for each in found if isinstance(each, Opened)]
         if complete and len(opened) < len(found):

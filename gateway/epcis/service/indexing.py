@@ -45,8 +45,7 @@ class EventIndexer:
         self._index = index
         self._differs = differs
         self.progress = Progress()
-        """How far events have been indexed. Subscribers receive events only up to the first one
-        that is still downloading."""
+        """Subscribers receive only the events before the first one that is still downloading."""
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:

@@ -75,10 +75,9 @@ class JobError(Redacted, frozen=True):
 
 
 class Job(Redacted, frozen=True):
-    """A background job that captures the events of one request. `to_do` lists its pending events.
-    `captured` counts the committed ones, and `exported` those that ship goods out of the
-    consortium. If the events came in an outside supplier's file, `record` is the ID of the record
-    with that file."""
+    """A background job that captures the events of one request. `to_do` has them all until it ends.
+    Then `captured` counts the committed ones, and `exported` those that left the consortium. If the
+    events came in an outside supplier's file, `record` is the ID of the record with that file."""
 
     id: JobId
     caller: PrincipalId
@@ -97,7 +96,7 @@ class Job(Redacted, frozen=True):
 
     @property
     def size(self) -> int:
-        """The total size in bytes of the events that are still to be captured."""
+        """The size in bytes of the job's events and any supplier's file, or 0 once it finishes."""
         return sum(len(each.document) + len(each.file) for each in self.to_do)
 
     def finished(self, at_ms: int, captured: int, errors: tuple[JobError, ...]) -> "Job":
@@ -171,7 +170,7 @@ class JobStore:
         return self._select("running = 1 ORDER BY number + 0")
 
     def get(self, caller: bytes, name: bytes) -> Job | None:
-        """Returns the capture job with the ID `name`, or None if it does not belong to `caller`."""
+        """Returns the capture job with the ID `name`, or None if `caller` has no such job."""
         return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:

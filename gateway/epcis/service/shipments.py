@@ -59,7 +59,8 @@ class Shipments:
         """Returns the shipment file for one of this organization's shipping events.
 
         Raises `EpcisProblem`: 404 if there is no such event or it was declared an error, and 409 if
-        a hidden serial number or the file of trading partners' addresses cannot be read.
+        a hidden serial number or `parties_file` cannot be read. Raises `Busy` until this node has
+        downloaded the events.
         """
         shipping = next(filter(self._is_ours, await self.events.existing(event_id)), None)
         if shipping is None:

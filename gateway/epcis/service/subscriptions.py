@@ -290,8 +290,8 @@ class Subscriptions:
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
-        """Restarts a subscription from the first event if its last handled event is not on the
-        chain. This happens if the network lost blocks and reused their event numbers, and the
+        """Restarts a subscription from its `initialRecordTime` if its last handled event is not on
+        the chain. This happens if the network lost blocks and reused their event numbers, and the
         subscription was restored from a backup made before the loss."""
 
         def chain_ms() -> int:
@@ -457,7 +457,7 @@ def _initial(value: Value, now_ms: int) -> int:
 
 
 def check_target(url: str, hosts: Collection[str]) -> None:
-    """Raises `InvalidMessage` unless `url` is on one of `hosts` and uses HTTPS or loopback.
+    """Raises `InvalidMessage` unless `url` is on one of `hosts` and uses HTTPS or a loopback IP.
 
     The node runs inside a hospital network, so a client's URL must not make it connect to internal
     machines (server-side request forgery). Unlike a denylist, an allowlist cannot be bypassed with

@@ -69,7 +69,7 @@ class _Run:
         self._gateway, self._job, self._backend = gateway, job, gateway.submitter.backend
         self._since_ms = -1 if job.since_ms is None else job.since_ms
         self._waiting: list[bytes] = []
-        """The patients who are still to be exported, last first."""
+        """The patients who are still to be exported. The next one is at the end."""
         self._new: set[bytes] = set()
         """The patients who are exported in full despite `_since`."""
         self._organizations: set[bytes] = set()

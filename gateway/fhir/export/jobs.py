@@ -58,12 +58,12 @@ class Job:
     failure: FhirProblem | None = None
     registered: set[bytes] = field(default_factory=set)
     """The organization's own patients, if the request is `Patient/$export` or
-    `Group/registered/$export`. They are included even without consent."""
+    `Group/registered/$export`. The records that it may read are included even without consent."""
     patients: dict[bytes, bytes] = field(default_factory=dict)
     """Maps each pseudonym to the record ID of the Patient that represents it in the export."""
     files: dict[str, File] = field(default_factory=dict)
     omitted: dict[Issue, File] = field(default_factory=dict)
-    """The records left out of the export because they could not be decrypted, grouped by cause."""
+    """The records left out because they could not be logged, decrypted or parsed, by cause."""
     notices: list[Issue] = field(default_factory=list)
 
     def rank(self, named: bytes) -> str:

@@ -202,7 +202,7 @@ class _Files:
 
     async def errors(self) -> AsyncIterator[bytes]:
         """Yields the export's error file: an OperationOutcome for each of the job's warnings, and
-        for each record that could not be decrypted."""
+        for each record that had to be left out."""
         yield b"".join(canonical(outcome([each])) + b"\n" for each in self._job.notices)
         for issue, file in self._job.omitted.items():
             lines = await self._lines(file)

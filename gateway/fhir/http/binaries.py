@@ -287,8 +287,7 @@ async def _created(
 
 
 async def read(context: RequestContext) -> web.StreamResponse:
-    """Handles read and versioned read of a Binary. Returns raw bytes unless the client asks for
-    FHIR."""
+    """Handles a read of a Binary. Returns its raw bytes unless the client asks for FHIR."""
     version = version_in_path(context)
     record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
     stream = await context.gateway.reader.stream(context.requester, record, version)

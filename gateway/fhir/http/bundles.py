@@ -1,7 +1,7 @@
 """Transaction and batch bundles (FHIR R4 §3.1.0.11).
 
 A FHIR transaction becomes exactly one ledger transaction; if it does not fit, all of it is rejected
-(413). Each entry of a batch becomes a separate ledger transaction.
+(413). Each write in a batch becomes a separate ledger transaction.
 """
 
 import asyncio
@@ -173,8 +173,8 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
 def _interaction(
     context: RequestContext, entry: Entry
 ) -> tuple[ReadInteraction, Mapping[str, str]]:
-    """Returns the read-only FHIR interaction and path parameters for an entry's URL. Checks token
-    scopes."""
+    """Returns the read-only FHIR interaction and path parameters for an entry's URL. Raises
+    `FhirProblem` if there is no such interaction, or the token's scopes do not allow it."""
     assert entry.request is not None, "a validated bundle entry must have a request"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"

@@ -239,7 +239,7 @@ class RequestContext:
         return await self.call.backend.in_thread(work)
 
     async def in_search_thread(self, work: Callable[[], T]) -> T:
-        """Runs a search in a worker thread. Callers are served in round-robin order."""
+        """Runs a search in a worker thread. Each caller may use only a few threads at a time."""
         executor, caller = self.gateway.search_executor, self.requester.principal
         if self.is_urgent:
             return await executor.run(b"conditions " + caller, work, share=1)

@@ -136,7 +136,7 @@ def unknown(expression: str = "http.id") -> FhirProblem:
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     """Returns the error for a denied read, with the error location `expression`. The error lists
-    the consents that were evaluated, starting with the one that decided the result."""
+    up to 16 of the consents that were evaluated, starting with the one that decided the result."""
     error = from_denial(decision, expression)
     considered = tuple(
         Issue(

@@ -97,7 +97,7 @@ class LedgerResource:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LedgerFound:
-    """One page of Consent, AuditEvent or Provenance search results."""
+    """One page of Consents, AuditEvents or Provenances. `denials` explain any denied access."""
 
     found: SearchResult
     resources: tuple[Resource, ...]
@@ -207,7 +207,8 @@ class _ResourceBuilder:
 
 
 async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
-    """Returns the Consent, AuditEvent or Provenance with this id, or raises `FhirProblem` (404)."""
+    """Returns the Consent, AuditEvent or Provenance with this id. Raises `FhirProblem` (404) if it
+    is unknown or hidden, or `ReadError` if access to it is denied or cannot be confirmed."""
     if resource_type == "Provenance":
         named = to_provenance(fhir_id)
         await context.logged([] if named is None else [owner_of(named[0])])
@@ -436,8 +437,8 @@ async def _find_others(context: RequestContext, query: Query) -> list[_Candidate
 
 
 def _check_simple(query: Query) -> None:
-    """Raises `FhirProblem` for chained parameters and `_include` values that Consent, AuditEvent
-    and Provenance searches do not support."""
+    """Raises `FhirProblem` (400) for a chain, `_has`, `_revinclude` or `_include:iterate`, which
+    Consent, AuditEvent and Provenance searches do not support."""
     text = "only _include without :iterate is supported for this type"
     if any(each.iterate for each in query.includes):
         raise _unsupported(text, "_include:iterate")

@@ -8,7 +8,7 @@ SEARCH_FORM_BYTES_MAX: Final = 1 << 16
 EVERYTHING_RECORDS_MAX: Final = 10_000
 """The most records that `$everything` returns on one page."""
 LEDGER_SCAN_MAX: Final = 5_000
-"""The most consents or access log entries that a search may examine before it fails with 403."""
+"""The most Consents, AuditEvents or Provenances that a search may examine. More cause a 403."""
 HISTORY_VERSIONS_MAX: Final = 100
 """The most record versions on one page of a FHIR `_history` response."""
 BINARY_BYTES_MAX: Final = 256 << 20
@@ -16,6 +16,6 @@ BINARY_BYTES_MAX: Final = 256 << 20
 CHUNK_BYTES: Final = 1 << 16
 """The most bytes of a streamed response written at a time."""
 CHUNK_S_MAX: Final = 30.0
-"""The timeout for sending or receiving one chunk of a streamed Binary, in seconds."""
+"""The timeout for sending or receiving one chunk of a Binary or export file, in seconds."""
 GZIP_BYTES_MIN: Final = 1_024
 """The smallest response, in bytes, that is worth compressing."""

@@ -85,8 +85,7 @@ class PatientEntries:
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
-        """The Patients in the bundle entries processed so far, with their demographics, by patient
-        number."""
+        """The (pseudonym, demographics) of each Patient processed so far, by patient number."""
 
     @property
     def people(self) -> Sequence[Demographics]:
@@ -155,8 +154,7 @@ class PatientEntries:
         return None
 
     def assign(self, entry: Entry) -> bytes:
-        """Returns the pseudonym for a bundle entry's Patient: an existing one if known, or a new
-        one."""
+        """Returns the pseudonym for an entry's Patient: the known patient's, or a new one."""
         person = self._people[entry.index]
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]

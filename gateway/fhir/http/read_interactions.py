@@ -46,8 +46,7 @@ def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
 
 
 def _operation(operation: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
-    """Returns the GET variant of a FHIR operation's route, and the variant that posts
-    Parameters."""
+    """Returns two routes for a FHIR operation: one for GET, and one to POST Parameters."""
     return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
 
 

@@ -120,8 +120,8 @@ async def read_version(
 
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """Resolves a client-assigned id to its ledger id, after waiting for the record index to catch
-    up."""
+    """Returns the ledger id for a client-assigned id, once the record index has caught up. Returns
+    `fhir_id` itself if it is already a ledger id, is unknown, or is hidden from the caller."""
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()
@@ -158,11 +158,11 @@ async def patient_record(context: RequestContext, owner: bytes, *, own: bool = F
             author = context.gateway.submitter.owner if own else None
             return view.written_by(author).everything(owner, None, ("Patient",))
 
-    read_version = await context.in_search_thread(fetch)
-    if not read_version:
+    records = await context.in_search_thread(fetch)
+    if not records:
         context.omitted.raise_if_unavailable()
         raise unknown()
-    return read_version[0]
+    return records[0]
 
 
 def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:

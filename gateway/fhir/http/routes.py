@@ -115,8 +115,7 @@ def _read_route(interaction: ReadInteraction) -> Route:
 
 
 def _with_conditional(route: Route) -> tuple[Route, Route]:
-    """Returns `route` and a variant of it that selects the resource by a search instead of an
-    id."""
+    """Returns `route` and a variant that selects the resource by a search instead of an id."""
     path = route.path.removesuffix("/{id}")
     return route, replace(
         route,

@@ -223,8 +223,7 @@ def _links(
 
 
 def _url(context: RequestContext, query: Query, page: str | None) -> str:
-    """Returns the search URL for the page token `page`, leaving out parameters that were
-    ignored."""
+    """Returns the search URL for the page token `page`, without the ignored parameters."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
     url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url

@@ -59,7 +59,7 @@ request with the same idempotency key."""
 
 @dataclass(frozen=True, slots=True, repr=False)
 class StepResult:
-    """The result of one bundle entry. `resource` is as stored, or None if nothing was written."""
+    """The result of one bundle entry. `resource` is as stored, for a create or update, or None."""
 
     step: Step
     status: int

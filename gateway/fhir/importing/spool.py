@@ -209,8 +209,7 @@ class Spool:
 
     def _is_reused(self, name: str, patient: Resource) -> bool:
         """Returns whether the import already has someone other than `patient` under the id `name`.
-        Two Patients count as different if they differ in more than one detail, such as birth
-        date."""
+        Two Patients are different people if at least two details differ, such as sex and number."""
         for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
             one, other = (
                 demographics_of(it, 0) for it in (patient, _DECODER.decode(body.decode()))
@@ -345,8 +344,8 @@ class Spool:
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
         """Returns whether `resource` is a Device or Medication that every member may read. It is if
-        the imported records of several patients, or of none, refer to it. If none do but some input
-        was unreadable, it stays private, because that input may have named its only patient."""
+        the imported records of several patients, or of none, refer to it. If none do, it must not
+        be tagged `private`, and all input must be readable, or its patient could be missed."""
         if not is_revealing(resource):
             return False
         ((first, last),) = self.run(_USERS, row.name)

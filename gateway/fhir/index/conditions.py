@@ -56,7 +56,8 @@ class Source(NamedTuple):
 
 class _Lookup(NamedTuple):
     """A search filter translated to SQL: a row of `table` matches if any of the `alternatives` is
-    true for it. `param`, if set, restricts the rows to one search parameter."""
+    true for it. `param`, if set, restricts the rows to one search parameter. `listed` is true if an
+    index can list the matches, and `ordered` if it lists them by row id."""
 
     table: str
     alternatives: list[str]

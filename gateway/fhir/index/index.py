@@ -229,8 +229,7 @@ class Index:
         rows.run(delete, (owner, category))
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
-        """Moves the indexed records of one owner, category and author to the permission group
-        `grp`."""
+        """Moves the records of one owner, category and author to the permission group `grp`."""
         found = rows.all(
             "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
             " AND author = ? AND grp <> ?",

@@ -56,8 +56,7 @@ class Matches:
         self._whole: dict[str, _Plan] = {}
         """For each resource type, the SQL that is best for reading all of its matches."""
         self._walked: dict[str, _Plan] = {}
-        """For each resource type, the SQL that is best for reading its first few matches by row
-        id."""
+        """For each resource type, the best SQL for reading its first few matches by row id."""
         for each in dict.fromkeys(query.types or (query.type,)):
             self._choose(each)
 
@@ -242,8 +241,7 @@ def id_at(sql: Statements, position: Position) -> int:
 
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
-    """Yields a search's criteria, splitting composite ones into simple filters where that is
-    possible."""
+    """Yields a search's criteria, splitting each composite with one value into simple filters."""
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]

@@ -112,8 +112,7 @@ class Search:
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
         """Returns the stamp for the next page token, normally the latest one. If the matches have
-        `changed` during paging, keeps the stamp in `position`, so that later pages warn of it
-        too."""
+        `changed` during paging, keeps the stamp in `position`, so that later pages also warn."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:

@@ -144,8 +144,7 @@ class Keys:
         return self._hash("parameter", resource_type, name)
 
     def value(self, resource_type: str, name: str, value: str) -> int:
-        """Returns the index hash for one code or exact string value of the search parameter
-        `name`."""
+        """Returns the index hash for one code or exact string of the search parameter `name`."""
         return self._hash("value", resource_type, name, value)
 
     def any_code(self, resource_type: str, name: str, system: str) -> int:

@@ -128,8 +128,6 @@ class SingleWrite(Entry):
 
 @dataclass(frozen=True, slots=True)
 class BundleRequest:
-    """A parsed FHIR transaction or batch bundle."""
-
     kind: Kind
     entries: tuple[Entry, ...]
 

@@ -42,12 +42,11 @@ class Stored(Protocol):
     """An interface for the lookups in stored records that are needed to choose a category."""
 
     def category(self, record: bytes) -> bytes | None:
-        """Returns the current category of `record`."""
+        """Returns the current category of `record`, or None if that is the general category."""
         ...
 
     def summary(self, owner: bytes) -> bytes | None:
-        """Returns the id of the emergency summary category of `owner`, or None if `owner` cannot
-        have one."""
+        """Returns the emergency summary category of `owner`, or None if it has been erased."""
         ...
 
     def is_organization(self, owner: bytes) -> bool: ...
@@ -78,7 +77,7 @@ def _tags(resource: Resource) -> list[str]:
 def parts_of(content: bytes) -> dict[bytes, str]:
     """Returns {record id: resource type} for each Binary and Medication that the JSON `content`
     mentions. It searches the raw text, because a link can use any of the server's host names or be
-    in a narrative."""
+    in a narrative. Returns nothing for a Provenance or AuditEvent, which merely reports on them."""
     if any(f'"{each}"'.encode() in content for each in TRAILS):
         with suppress(InvalidMessage):
             if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
@@ -207,8 +206,7 @@ def _codes(resource: Resource | None) -> set[str]:
 
 
 def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
-    """Yields the ids of this server's non-Patient records that `element` of `resource` refers
-    to."""
+    """Yields the ids of the local non-Patient records that `element` of `resource` refers to."""
     for _, each in objects_at(resource or {}, (element,)):
         local = relative(str(each.get("reference")))
         if local is not None and local[0] != "Patient" and (record := to_record(local[1])):

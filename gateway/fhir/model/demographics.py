@@ -207,8 +207,7 @@ def _number(identifier: dict[str, Value]) -> str | None:
 
 
 def _assigner(reference: Value) -> str:
-    """Returns the identifier, or else the name, of the organization that issued a patient
-    number."""
+    """Returns the identifier, or else the name, of the issuer of a patient number."""
     if not isinstance(reference, dict):
         return ""
     identifier = reference.get("identifier")

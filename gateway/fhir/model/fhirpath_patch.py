@@ -89,8 +89,7 @@ class _Node:
                 self.value[name] = values if element.many else values[0]
 
     def place(self) -> "tuple[_Node, Element]":
-        """Returns this value's parent object, and the definition of the element that contains
-        it."""
+        """Returns this value's parent object, and the definition of the element that has it."""
         if self.parent is None or self.element is None:
             raise not_applicable("the path selects the whole resource instead of an element")
         return self.parent, self.element

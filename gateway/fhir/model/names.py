@@ -27,7 +27,7 @@ NOT_ENFORCED: Final[Resource] = {"system": "urn:medlock:origin", "code": "not-en
 """The tag of a Consent or AuditEvent that a client stored as an ordinary record. Such a resource
 has no effect on permissions or the access log."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
-"""The policy URI in every Consent resource. It stands for the ledger's rules."""
+"""The policy URI in every Consent that is built from the ledger. It stands for its rules."""
 
 EXTENSION: Final = "urn:medlock:extension:"
 """The URL prefix of Medlock's extensions."""

@@ -67,10 +67,10 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "ValueSet",
     }
 )
-"""Resource types that never describe a patient. Only these can be stored as organization-owned
-records, because every member can read those. All other types need a patient."""
+"""Resource types that never have a patient as their subject, such as staff and places."""
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group", "Schedule"}
-"""The types that can belong to an organization, whose records every member can read."""
+"""The only types that can belong to an organization, whose records every member can read. All other
+types need a patient."""
 REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
 """Resource types that can be specific to one patient without naming the patient. Such a resource
 can belong to an organization only if it is tagged `public`."""
@@ -142,8 +142,7 @@ class PatientReference(NamedTuple):
 
 
 def subjects(resource: Resource) -> Iterator[PatientReference]:
-    """Yields the references that may name the resource's patient, including URNs of unknown
-    type."""
+    """Yields the references that may name the resource's patient, even URNs of unknown type."""
     for path, each, _ in mentions(resource):
         text = each.get("reference")
         if isinstance(text, str) and type_of(text) in {None, "Patient"}:
@@ -305,8 +304,7 @@ class Ownership:
             elif found.type != "Patient" and self._is_personal(found):
                 evidence.binding.append((found, f"{entry.resource_expression}.{path}"))
             else:
-                # Only a hint: the performer may be a parent, and a pump serves many patients in
-                # turn.
+                # Only a hint: the performer may be a parent, and a pump serves many patients.
                 evidence.hints.append(found)
         evidence.unclear |= any(it["resourceType"] in _PERSON_TYPES for it in _contained(resource))
 
@@ -518,8 +516,7 @@ def is_revealing(resource: Resource) -> bool:
 
 
 def has_tag(resource: Resource, code: str) -> bool:
-    """Returns whether `meta.tag` of `resource` has `code` in Medlock's code system for
-    categories."""
+    """Returns whether `meta.tag` of `resource` has `code` in the code system for categories."""
     tags = objects_at(resource, ("meta.tag",))
     return any((tag.get("system"), tag.get("code")) == (CATEGORY, code) for _, tag in tags)
 
