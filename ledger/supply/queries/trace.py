@@ -20,6 +20,7 @@ from ledger.schema.goods import (
     CONTAINER,
     EVENT,
     HISTORY_PAGE,
+    IMPLIED,
     ITEM,
     LOT,
     EventEntry,
@@ -29,6 +30,8 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
+from ledger.supply.events.event_context import PACKING
+from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
 
 STEPS_MAX: Final = 512
@@ -207,13 +210,11 @@ class _Tracer:
         """Yields each stay of an item in a container, from event number `first` to `last`."""
         inside = self._inside_before(subject, history, first)
         for number, event in self._events(subject, history, first, last):
-            if not is_effective(event) or event.parent == subject:
+            if not is_effective(event) or stays_packed(self.state, subject, number, event):
                 continue
             if inside is not None:
                 yield self._ended(*inside, number)
-                inside = None
-            if event.action == "ADD" and event.parent is not None:
-                inside = event.parent, number
+            inside = self._packed_by(subject, number, event)
         if inside is not None:
             yield self._ended(*inside, last)
 
@@ -223,10 +224,24 @@ class _Tracer:
         before = numbers_before(self.state, subject, history, first)
         for number in islice(before, LOOK_BACK_MAX):
             event = EVENT.get(decoded(self.state), number)
-            if event is not None and is_effective(event) and event.parent != subject:
-                is_in = event.action == "ADD" and event.parent is not None
-                return (event.parent or "", number) if is_in else None
+            if (
+                event
+                and is_effective(event)
+                and not stays_packed(self.state, subject, number, event)
+            ):
+                return self._packed_by(subject, number, event)
         return None
+
+    def _packed_by(self, subject: str, number: int, event: EventEntry) -> tuple[str, int] | None:
+        """Returns (container, `number`) if `event` packed `subject`, or else None."""
+        if event.parent in (None, subject) or rule_of(event).effect not in ("pack", "attach"):
+            return None
+        # An event is also in the history of a container that it only takes goods from.
+        if CONTAINER.get(decoded(self.state), subject) is not None:
+            action = self.action_at(event.transaction, event.action_index)
+            if action is not None and subject not in names_in(action.items):
+                return None
+        return event.parent or "", number
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
         """Returns an item's stay in `container`, as a range of event numbers from `start` to
@@ -336,6 +351,17 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
 def is_effective(event: EventEntry) -> bool:
     """Returns True for an event that changed the state and was not reversed."""
     return event.binding and event.error is None and not event.declares_error
+
+
+def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if `event`, which has this `number` in the history of `item`, left the item in
+    whichever container it was in."""
+    implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
+    if implied is not None and implied.packed is not None:
+        return False
+    if effect in PACKING:
+        return effect == "detach" and event.parent == item
+    return effect in ("observe", "accept") or event.parent not in (None, item)
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:

@@ -4,7 +4,7 @@ from ledger.schema.supply_fields import READINGS_MAX, Reading
 from ledger.supply.queries.quality import temperature_range
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
 from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack
-from tests.ledger.supply.quality_harness import CASE
+from tests.ledger.supply.quality_harness import CASE, PALLET
 from tests.ledger.supply.queries.trace_state import TraceState
 
 
@@ -45,6 +45,31 @@ def test_excludes_container_events_outside_the_items_stay() -> None:
     state.add_event("inspecting", "case")
     given = state.add_event("dispensing", "pack")
     assert numbers(state.trace("pack")) == [1, boxed, seen, out, given]
+
+
+def test_item_that_is_only_seen_stays_in_its_container() -> None:
+    state = TraceState()
+    state.pack("case", "pack")
+    state.add_event("inspecting", "pack")
+    state.add_event("shipping", "case", "pack", kind="aggregation", parent="case", items=("pack",))
+    state.add_event("receiving", "case")
+    assert numbers(state.trace("pack")) == [1, 2, 3, 4]
+    assert numbers(state.trace("pack", after=3)) == [4]
+
+
+def test_case_that_is_opened_for_one_pack_leaves_its_pallet(chain: SupplyHarness) -> None:
+    one, two, box = pack("1"), pack("2"), "00/095211410000000034"
+    assert chain.commission("manufacturer", one, two).ok
+    assert chain.pack("manufacturer", CASE, one, two).ok
+    assert chain.pack("manufacturer", PALLET, CASE).ok
+    repacked = chain.event("aggregation", "ADD", "packing", [one], parent=box)
+    assert chain.capture("manufacturer", repacked).ok
+    for each in (PALLET, box, CASE):
+        assert chain.ship("manufacturer", "pharmacy", each).ok
+    for item, expected in ((one, [1, 2, 3, 4, 6]), (two, [1, 2, 3, 4, 7])):
+        found = trace(chain.state, item, lambda *_: repacked)
+        assert found is not None
+        assert numbers(found) == expected
 
 
 def test_stops_following_an_emptied_container() -> None:
