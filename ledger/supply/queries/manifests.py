@@ -5,18 +5,29 @@ A container's entry has only totals, so its items come from the packing events i
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final
 
-from ledger.schema.goods import EVENT, ITEM, LOT, EventEntry, History, SupplyCapture
+from ledger.schema.goods import (
+    CONTAINER,
+    EMPTIED,
+    EVENT,
+    ITEM,
+    LOT,
+    EventEntry,
+    History,
+    SupplyCapture,
+)
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
-from ledger.supply.queries.trace import ActionAt, is_effective, numbers_before, numbers_between
-
-_STAYS_PACKED: Final = ("observe", "commission", "accept", "attach", "detach")
-"""The kinds of event that do not take an item out of its container."""
+from ledger.supply.queries.trace import (
+    ActionAt,
+    is_effective,
+    numbers_before,
+    numbers_between,
+    stays_packed,
+)
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -70,7 +81,10 @@ class Manifest:
 
     def _load(self, container: str) -> Load:
         items, counts, events = dict[str, None](), dict[tuple[str, str], int](), list[int]()
+        emptied = self._last_emptied(container)
         for number, event in self._before(container):
+            if number < emptied:
+                break
             effect = rule_of(event).effect
             if event.parent != container or effect not in ("pack", "unpack"):
                 continue
@@ -79,8 +93,6 @@ class Manifest:
                 events.append(number)
                 packed = (each for each in names_in(action.items) if self._is_in(each, container))
                 items |= dict.fromkeys(packed)
-            elif not action.items and not action.quantities:
-                break
             for each in action.quantities:
                 key, sign = (each.item_class, each.amount.unit), 1 if effect == "pack" else -1
                 counts[key] = counts.get(key, 0) + sign * millionths(each.amount)
@@ -96,14 +108,20 @@ class Manifest:
         entry = ITEM.get(self._state, item)
         if entry is not None and entry.history.events[-1] < self._shipping:
             return entry.packed is not None and entry.packed.container == container
-        for _, event in self._before(item):
-            effect = rule_of(event).effect
-            if effect == "pack" and event.parent != item:
-                return event.parent == container
-            moves_its_container = event.parent not in (None, item) and effect != "unpack"
-            if effect not in _STAYS_PACKED and not moves_its_container:
-                return False
+        for number, event in self._before(item):
+            if not stays_packed(self._state, item, number, event):
+                return rule_of(event).effect == "pack" and event.parent == container
         return False
+
+    def _last_emptied(self, container: str) -> int:
+        """Returns the number of the last event before the shipping that emptied `container`, or 0.
+        Besides an unpacking event, an intake of an exported container empties it."""
+        entry = CONTAINER.get(self._state, container)
+        for generation in reversed(range(0 if entry is None else entry.generation)):
+            emptied = EMPTIED.get(self._state, container, generation)
+            if emptied is not None and emptied.event < self._shipping:
+                return emptied.event
+        return 0
 
     def _before(self, item: str) -> Iterator[tuple[int, EventEntry]]:
         """Yields the events of `item` before the shipping event, newest first, omitting those that

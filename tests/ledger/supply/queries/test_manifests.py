@@ -1,0 +1,59 @@
+"""What a shipment contained when it left."""
+
+import pytest
+
+from chain.block import Result
+from ledger.schema.goods import SupplyCapture
+from ledger.supply.queries import items
+from ledger.supply.queries.manifests import Manifest
+from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.ledger.supply.quality_harness import CASE
+
+ONE, TWO = pack("1"), pack("2")
+
+
+class Shipper(SupplyHarness):
+    """A harness that requires each event to succeed, and remembers its action."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.actions: dict[bytes, SupplyCapture] = {}
+
+    def capture(self, who: str, event: SupplyCapture) -> Result:
+        result = super().capture(who, event)
+        entry = items.event(self.state, len(self.actions) + 1)
+        assert entry is not None, result
+        self.actions[entry.transaction] = event
+        return result
+
+    def shipped(self, number: int) -> dict[str, tuple[str, ...]]:
+        manifest = Manifest(self.state, lambda transaction, _: self.actions[transaction], number)
+        return {each.container: each.items for each in manifest.loads()}
+
+
+@pytest.fixture
+def chain() -> Shipper:
+    chain = Shipper()
+    chain.commission("manufacturer", ONE, TWO)
+    chain.pack("manufacturer", CASE, ONE, TWO)
+    return chain
+
+
+def test_omits_a_pack_that_was_stocked_without_an_unpacking_event(chain: Shipper) -> None:
+    chain.ship("manufacturer", "wholesaler", CASE)
+    chain.observe("wholesaler", "stocking", ONE)
+    chain.observe("wholesaler", "inspecting", ONE)
+    chain.ship("wholesaler", "pharmacy", CASE)
+    assert chain.shipped(6) == {"": (CASE,), CASE: (TWO,)}
+    chain.ship("wholesaler", "hospital", ONE)
+    assert chain.shipped(6) == {"": (CASE,), CASE: (TWO,)}
+
+
+def test_omits_the_exported_contents_of_a_case_that_came_back_without_them(chain: Shipper) -> None:
+    chain.ship("manufacturer", None, CASE)
+    chain.commission("wholesaler", ONE, vouched=True)
+    chain.pack("wholesaler", CASE, ONE, vouched=True)
+    chain.ship("wholesaler", None, CASE)
+    chain.commission("pharmacy", ONE, vouched=True)
+    assert chain.shipped(6) == {"": (CASE,), CASE: (ONE,)}
+    assert chain.shipped(3) == {"": (CASE,), CASE: (ONE, TWO)}
