@@ -15,8 +15,11 @@ from client.models.supply import Finding, FindingCode, StepCode
 from client.scanned import Scanned, scan
 from client.supply_text import HOLDS, format_expiry, format_time_ago
 from ledger.schema.goods import Amendment, LotEntry
+from ledger.schema.stock import BLOCKED
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
+from ledger.supply.amounts import millionths
+from ledger.supply.blocked import NOTHING_BLOCKED
 from ledger.supply.custody import holds_of_class, origin_at
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
@@ -187,7 +190,10 @@ class Examiner:
             for each in stocks(self.state, lot, self.now_ms)
             if (each.place.member, each.place.state) == (self.organization, IN_HAND)
         ]
-        if any(each.amount not in (None, each.held) for each in ours):
+        free = sum(millionths(each.amount) for each in ours if each.amount is not None)
+        free -= sum(millionths(each.held) for each in ours if each.held is not None)
+        blocked = BLOCKED.get(decoded(self.state), self.organization, lot) or NOTHING_BLOCKED
+        if free > blocked.count:
             return
         if any(each.amount is not None for each in ours):
             yield _hold_finding("quarantined", ())
