@@ -6,7 +6,7 @@ from ledger.schema.goods import LOT
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, total_of
-from ledger.supply.custody import holds_of_class
+from ledger.supply.custody import holds_of_class, origin_at
 from ledger.supply.queries.inventory import Inventory, inventory_of, lots_of
 
 _NEVER_MS: Final = (1 << 63) - 1
@@ -37,7 +37,8 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
         expires_ms = entry.expires_ms
         sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
         for each in inventory_of(state, lot):
-            holds = holds_of_class(reader, lot, now_ms, member=each.member)
+            origin = origin_at(reader, lot, each.member)
+            holds = holds_of_class(reader, lot, now_ms, origin, each.member)
             unit = "" if each.amount is None else each.amount.unit
             # Locations contain no spaces, and a space sorts before any character that they can
             # contain.

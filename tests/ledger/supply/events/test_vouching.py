@@ -13,6 +13,7 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import EVIDENCE
 from ledger.supply.queries.inventory import inventory_of
+from ledger.supply.queries.stocks import stocks
 from tests.ledger.harness import START_MS, digest
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -231,6 +232,8 @@ def test_a_members_recall_holds_only_what_it_vouched_for(chain: SupplyHarness) -
     assert alerted(chain, "pharmacy") == ["recall.held"]
     assert chain.dispense("hospital", A).code == "supply.recalled"
     assert chain.ship("wholesaler", "hospital", **some(1)).code == "supply.recalled"
+    held = [it.place.member for it in stocks(chain.state, LOT_1, START_MS) if it.holds]
+    assert held == ["wholesaler"]
     assert chain.dispense("hospital", **some(1)).ok
     assert chain.dispense("pharmacy", B, **some(1)).ok
     assert chain.submit("regulator-admin", closing(lift=True)).ok
