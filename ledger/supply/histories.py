@@ -39,26 +39,6 @@ def latest(
     return tuple(found)
 
 
-def earliest(
-    state: EntryReader, subject: str, history: History, limit: int, after: int = 0
-) -> tuple[EventNumber, ...]:
-    """Returns the first `limit` event numbers above `after` in an item's or lot's `history`."""
-    low, high = 0, history.pages
-    while low < high:  # Find the first page that ends above `after`.
-        middle = (low + high) // 2
-        if _page(state, subject, middle)[-1] > after:
-            high = middle
-        else:
-            low = middle + 1
-    found: list[EventNumber] = []
-    for page in range(low, history.pages + 1):
-        events = history.events if page == history.pages else _page(state, subject, page)
-        found.extend(each for each in events if each > after)
-        if len(found) >= limit:
-            break
-    return tuple(found[:limit])
-
-
 def _page(state: EntryReader, subject: str, page: int) -> tuple[EventNumber, ...]:
     entry = HISTORY_PAGE.get(state, subject, page)
     assert entry is not None, "a page of an item's history is missing from the state"

@@ -27,7 +27,6 @@ from ledger.schema.goods import (
     STOCKED,
     VOUCHED,
     EventEntry,
-    History,
     LotEntry,
     ProductEntry,
     ShareEntry,
@@ -41,6 +40,7 @@ from ledger.supply.histories import NO_HISTORY, latest
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import is_class
 from ledger.supply.products import party_at
+from ledger.supply.queries.trace import history_of
 
 _NUMBER_BYTES: Final = 8
 
@@ -177,13 +177,7 @@ def history(
     state: StateReader, subject: str, limit: int, before: int | None = None
 ) -> tuple[int, ...]:
     """Returns an item's or lot's last `limit` event numbers less than `before`, newest first."""
-    return latest(decoded(state), subject, _history(state, subject), limit, before)
-
-
-def _history(state: StateReader, subject: str) -> History:
-    reader = decoded(state)
-    entry = ITEM.get(reader, subject) or LOT.get(reader, subject)
-    return NO_HISTORY if entry is None else entry.history
+    return latest(decoded(state), subject, history_of(state, subject) or NO_HISTORY, limit, before)
 
 
 def shipment(state: StateReader, number: int) -> ShipmentEntry | None:

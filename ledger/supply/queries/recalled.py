@@ -19,7 +19,7 @@ from ledger.schema.goods import (
     EventEntry,
 )
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgementEntry, CoveredEntry
-from ledger.schema.supply_fields import EXPONENT_MIN, NO_PATIENT, UNITS_MAX, Amount, Totals
+from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
@@ -28,13 +28,12 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event
 from ledger.supply.queries.quality import acknowledgements
+from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
 """The most lots that a query reads for one recall. Beyond that, the result is cut short."""
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
-_PIECE: Final = 10**-EXPONENT_MIN
-"""The value of one serialized item in millionths of a unit, the scale used for totals."""
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
@@ -242,7 +241,7 @@ class _Figures:
 
 def _add(sums: dict[str, int], pieces: int, amount: Amount | None) -> None:
     if pieces:
-        sums[""] = sums.get("", 0) + pieces * _PIECE
+        sums[""] = sums.get("", 0) + pieces * PIECE
     if amount is not None:
         sums[amount.unit] = sums.get(amount.unit, 0) + millionths(amount)
 
