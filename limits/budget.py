@@ -37,8 +37,7 @@ class FairBudget:
         return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:
-        """Returns how much of the budget is in use by `path`, which is (party,) or (party,
-        user)."""
+        """Returns how much of the budget `path`, a (party,) or (party, user), is using."""
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:

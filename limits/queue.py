@@ -22,8 +22,8 @@ class FairQueue(Generic[Owner, Item]):
     """A queue that takes turns among producers (owners), and serves each one's items in order.
 
     The owner served least so far goes next. Each item has a size, in any unit, and one owner's
-    queued items may total at most `share`. However much one owner adds, another's next item waits
-    for at most one item from each owner.
+    queued items may total at most `share`. However much the others add, an owner that had nothing
+    queued waits for at most one item from each of them.
     """
 
     def __init__(self, share: int) -> None:
@@ -31,8 +31,7 @@ class FairQueue(Generic[Owner, Item]):
         self.size = 0
         self._owners: dict[Owner, _Waiting[Item]] = {}
         self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
-        """The producers with queued items, ordered by how much they were served, then by
-        arrival."""
+        """The owners with queued items, ordered by how much they were served, then by arrival."""
         self._numbers = count()
         self._served = 0
         """The total size served to the producer that was served last. A new producer's count starts

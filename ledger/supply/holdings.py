@@ -54,8 +54,7 @@ def ended(member: str, status: Status) -> str:
 
 
 def parts_of(location: str) -> tuple[str, str | None, Status]:
-    """Parses a stock location into its member, its receiver (if in transit) and the goods'
-    status."""
+    """Returns the (member, receiver or None if not in transit, status) of a stock location."""
     member, _, receiver = location.partition(">")
     if receiver:
         return member, receiver, "active"
@@ -151,7 +150,7 @@ class Moves:
         self._hold_changes: dict[tuple[str, str], int] = {}
         """The change in the amount on quality hold, in millionths, for each (lot, location)."""
         self.unnamed: dict[str, dict[Status, int]] = {}
-        """The millionths of packs that are given by lot, which moves nothing, by lot and status."""
+        """The packs dispensed without serial numbers, in millionths, by lot and status."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the serialized items and packed amounts in `tally` between two stock locations."""
@@ -184,8 +183,7 @@ class Moves:
             self._hold_changes[item_class, location] = sign * count
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Marks the amounts in `tally`, which stay at `location`, as packed (`sign` 1) or
-        unpacked."""
+        """Marks the amounts in `tally` at `location` as packed, or as unpacked if `sign` is -1."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, sign * count)

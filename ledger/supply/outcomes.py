@@ -22,7 +22,7 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import gtin_of, is_product, product_name
 
 LINKS_MAX: Final = 256
-"""The maximum number of links between input and output lots that one event adds or removes."""
+"""The most links between lots that one call of `link` changes. More cause a rejection."""
 _END: Final = ""
 
 

@@ -42,7 +42,7 @@ def check_prefix(state: EntryReader, member: str, name: str, field: str = "") ->
 
 def party_at(state: EntryReader, gln: str) -> PartyEntry | None:
     """Returns the registration of a Global Location Number, or None if there is none or its owner
-    has lost the company prefix since."""
+    has lost the company prefix since. A number transferred to its owner needs no prefix."""
     entry = PARTY.get(state, gln)
     if entry is None or entry.is_assigned:
         return entry
@@ -57,7 +57,7 @@ def _is_offered(entry: PartyEntry | ProductEntry | None, member: str) -> bool:
 
 def register_party(request: Request, action: PartyRegister) -> None:
     """Registers a Global Location Number to the sender's organization, which must hold its company
-    prefix or have been offered the number. Any previous registration is replaced."""
+    prefix or have been offered it. Only an offer overrides a registration that is still valid."""
     organization, known = request.member, party_at(request.state, action.gln)
     is_assigned = _is_offered(known, organization)
     if not is_assigned:

@@ -19,7 +19,7 @@ class Tally:
         self.amounts: dict[str, int] = {}
         self.units: dict[str, str] = {}
         self.blocked: list[Content] = []
-        """The goods that are blocked by holds on items. Only `EventContext.tally` adds to it."""
+        """The part of the goods that is blocked by holds on items. `add` does not update it."""
         self.add(contents)
 
     def count(self, item_class: str, pieces: int = 1) -> None:

@@ -45,8 +45,7 @@ def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
 
 
 def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[str, int, int]]:
-    """Returns (unit, total, usable) for each unit of measure in a holding, in millionths of the
-    unit.
+    """Returns (unit, total, usable) for each unit in a holding, with quantities in millionths.
 
     `usable` excludes unpacked amounts that are on quality hold, and the `blocked` goods, which are
     items and containers on hold. A hold on the whole lot does not reduce it.
@@ -66,8 +65,7 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
 
 
 def usable_until(state: EntryReader, member: str, lot: str) -> int:
-    """Returns the time (UTC milliseconds) at which a member's stock of a lot expires or was
-    recalled.
+    """Returns when (UTC ms) a member's stock of a lot expires or was recalled, or `COUNT_MAX`.
 
     Returns 0 if the lot has any other quality hold, because the ledger does not store on the lot
     when that hold began.

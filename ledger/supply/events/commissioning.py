@@ -262,8 +262,7 @@ class _Commissioner:
             raise Rejected("supply.amount_too_large", f"{field}.amount")
 
     def close(self) -> list[str]:
-        """Saves the commissioned lots, adds the goods to the sender's stock, and returns the
-        lots."""
+        """Saves the commissioned lots, adds the goods to stock, and returns the lots' names."""
         context = self._context
         for item_class, lot in self._lots.items():
             pieces = lot.pieces + self._pieces.pieces.get(item_class, 0)

@@ -57,8 +57,7 @@ EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 
 class EventContext:
-    """The working data of an EPCIS event being executed, such as its number and its
-    organization."""
+    """The working data of the EPCIS event being executed, such as its number and organization."""
 
     __slots__ = (
         "_class_holds",

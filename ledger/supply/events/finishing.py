@@ -1,9 +1,9 @@
 """Events that end an item's life cycle, and partial dispensing of a pack to several patients.
 
 The *final* statuses are dispensed, administered, destroyed, exported, decommissioned and consumed.
-They also apply to the item's contents (invariant 13 of docs/ledger.md). Such an item cannot move
-again, unless the event is reversed (`ledger.supply.events.undoing`). A partially dispensed item
-stays active until it gets a final status, but cannot be sold again.
+They also apply to the item's contents (invariant 13 of docs/ledger.md). Such an item moves again
+only after an error declaration, a return (`ledger.supply.events.restocking`) or, if exported, an
+intake. A partially dispensed item stays active until it gets a final status, but cannot be sold.
 """
 
 from typing import Final

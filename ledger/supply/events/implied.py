@@ -44,7 +44,7 @@ _ARRIVING: Final = ("receive", "accept", "void")
 _IN_STOCK: Final = ("picking", "stocking", "storing")
 """The business steps of observations that imply that the goods have been received."""
 _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
-"""The kinds of event whose goods without serial numbers must be unpacked and in hand."""
+"""The kinds of event whose goods without serial numbers must be unpacked and in stock."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
 CONTAINERS_READ_MAX: Final = 1_024
 """When an event needs more goods without serial numbers than the member has unpacked, the ledger

@@ -26,7 +26,7 @@ def observe(context: EventContext) -> None:
     """Adds an observation event to the history of every item and lot that it lists."""
     see, parent = Observer(context).see, context.action.parent
     if context.is_report and parent is not None:
-        # A report counts even if the ledger has its items in another container.
+        # A report of unusable goods counts even if the ledger has them in another container.
         context.at("parent", see, parent)
         context.each(context.action.items, "items", see)
     else:

@@ -307,7 +307,7 @@ class Unpacker:
             context.moves.hold(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:
-        """Saves the container. Once empty, it is no longer on hold for a temperature excursion."""
+        """Saves the container. If it is empty and has no lot, lifts its hold for an excursion."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
             EXCURSION.put(context.state, self._parent, entry=None)

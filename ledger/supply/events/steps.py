@@ -139,7 +139,7 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
-"""The kinds of event allowed in an intake. Its shipments must go to the capturing member."""
+"""The kinds of event that an intake allows besides returns. It may ship only to its own member."""
 
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""

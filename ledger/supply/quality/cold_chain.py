@@ -233,8 +233,8 @@ def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
 def merge_period(
     outside: tuple[Span, ...], from_ms: int, to_ms: int
 ) -> tuple[tuple[Span, ...], int]:
-    """Adds a period to the out-of-range periods `outside`. Returns the merged periods in order, and
-    the number of milliseconds that were not already covered."""
+    """Adds a period to the out-of-range periods `outside`. Returns the latest `OUTSIDE_MAX` merged
+    periods in order, and the number of milliseconds that `outside` did not already cover."""
     start_ms, end_ms, known_ms = from_ms, to_ms, 0
     apart: list[Span] = []
     for span in outside:

@@ -75,8 +75,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
     it.
 
     A quarantine that an item inherited from its container belongs to a role (custodian,
-    manufacturer or regulator), and any organization that now has that role can lift it. If the
-    sender is the custodian, this also lifts the quality holds that its events placed.
+    manufacturer or regulator), and any organization that now has that role can lift it. The item's
+    custodian or a regulator also lifts any quality hold that an event placed on the item.
     """
     organization = request.member
     if not decides_for(request, action.organization):

@@ -67,7 +67,7 @@ def report(request: Request, action: SuspectReport) -> None:
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
-    """Stores a suspect report, and puts the reported goods on quality hold."""
+    """Puts the reported goods on quality hold, and saves `report` as the reason."""
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:
@@ -78,9 +78,9 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
-    """Files a suspect report in the name of `manufacturer`, and puts the item on quality hold. The
-    report's id is derived from `verification`: the id of a failed verification, or a hash that
-    identifies the event that revealed a counterfeit."""
+    """Files a suspect report for the member `manufacturer`, and puts a lot or an active item on
+    quality hold. The report's id is derived from `verification`: the id of a failed verification,
+    or a hash of an event that revealed a counterfeit, whose member is then the reporter."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)

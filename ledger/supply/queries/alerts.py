@@ -1,8 +1,8 @@
 """Supply chain alerts for a member: recalls, overdue and incomplete shipments, expiry, quality
 holds, suspect items and pending verifications.
 
-Alerts are computed from the state, so each lasts as long as its cause. A page reads a bounded
-number of entries, so a short or empty page is not necessarily the last.
+Alerts are computed from the state, so each lasts as long as its cause. A page examines a limited
+number of possible causes, so a short or empty page is not necessarily the last.
 """
 
 from collections.abc import Callable, Iterator
@@ -42,9 +42,9 @@ from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, searched_lots
 
 ENTRIES_READ_MAX: Final = 1_000
-"""The maximum number of state entries that are read to build one page of alerts."""
+"""The most possible causes of alerts, such as shipments or quarantines, that one page examines."""
 OPEN_RECALL_COST: Final = 50
-"""How many state reads an open recall counts as, toward the read limit for a page of alerts."""
+"""How much an open recall counts toward `ENTRIES_READ_MAX`. Any other cause counts as 1."""
 DETAILS_MAX: Final = 16
 TAKEN_IN_MS: Final = 30 * DAY_MS
 
@@ -326,4 +326,4 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _taken_in,
 )
 """The functions that find each kind of alert, in the order that alerts are listed. Page cursors
-store an index into this tuple, so only append to it."""
+store an index into this tuple. `alerts` expects recalls to be first."""

@@ -102,8 +102,8 @@ def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEnt
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
-    """Returns the organization that registered a Global Location Number, or None if there is none
-    or that organization no longer holds the company prefix."""
+    """Returns the organization that registered a Global Location Number, or None if there is no
+    valid registration (`ledger.supply.products.party_at`)."""
     entry = party_at(decoded(state), gln)
     return None if entry is None else entry.organization
 

@@ -1,6 +1,7 @@
 """Reconstructs what a shipment contained when it was shipped, at every level of packing.
 
-A container's entry has only totals, so its items come from the packing events in its history.
+A container's entry has only totals, so its contents come from the packing events in its history.
+An amount without serial numbers that an implied step unpacked is therefore still listed in it.
 """
 
 from collections.abc import Iterator
@@ -58,8 +59,7 @@ class Manifest:
         self._shipping = shipping
 
     def loads(self) -> Iterator[Load]:
-        """Yields the shipment's top-level goods, then each container's contents, outermost
-        first."""
+        """Yields the top-level goods, and then each container's contents, outermost first."""
         action = self._action(self.event(self._shipping))
         items = (action.parent,) if action.parent else tuple(names_in(action.items))
         level = [Load("", items, () if action.parent else action.quantities, (self._shipping,))]

@@ -219,7 +219,7 @@ def _place_of(
 
 def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
     """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
-    packaging, and reads at most `LOTS_READ_MAX` lots."""
+    packaging, and ignores lots beyond `LOTS_READ_MAX` and units beyond `UNITS_MAX`."""
     sums: dict[str, int] = {}
     for name in islice(lots, LOTS_READ_MAX):
         lot = LOT.get(decoded(state), name)
@@ -233,8 +233,7 @@ class _Figures:
 
     def __init__(self) -> None:
         self.held: dict[str, int] = {}
-        """The recalled goods that a member has in stock or in transit, in millionths of each
-        unit."""
+        """The recalled goods that a member has or is to receive, in millionths of each unit."""
         self.dispensed: dict[str, int] = {}
         self.dispensings = 0
 

@@ -49,7 +49,7 @@ _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
 """A function that takes a committed transaction's ID and the index of one of its actions. It
-returns that action, or None if the action does not capture an EPCIS event."""
+returns that action, or None if the node lacks it or it does not capture an EPCIS event."""
 
 
 class Step(Record, frozen=True):
@@ -349,7 +349,7 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
 
 
 def is_effective(event: EventEntry) -> bool:
-    """Returns True for an event that changed the state and was not reversed."""
+    """Returns True for a binding event that was not reversed and is no error declaration."""
     return event.binding and event.error is None and not event.declares_error
 
 

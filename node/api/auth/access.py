@@ -38,7 +38,7 @@ class Scope(Enum):
     EPCIS_QUERY = "system/epcis.query"
     """The token scope for querying the EPCIS events that the gateway's organization may read."""
     NODE_OPERATE = "node.operate"
-    """The token scope with which a member's own staff inspect its node and its connections."""
+    """The token scope with which a member's administrators and services manage its node."""
 
 
 AnyScope: TypeAlias = Scope | FhirScope
@@ -177,7 +177,7 @@ def party_of(known: KnownPrincipal, node_member: str) -> Party:
 @dataclass(frozen=True, slots=True)
 class Caller:
     """The authenticated caller of one request. `credential` identifies the key with which it signed
-    in. For an app, `consent` is the ID of the one consent under which it may read."""
+    in, or an app's connection. `consent` is the ID of the one consent under which an app reads."""
 
     principal: bytes
     party: Party

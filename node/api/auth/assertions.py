@@ -260,7 +260,7 @@ def _principal(claims: dict[str, Any]) -> bytes:
     issuer = claims.get("iss")
     if not isinstance(issuer, str) or issuer != claims.get("sub"):
         raise oauth_error(
-            "subject", "the JWT's iss and sub differ", "set both to the principal's ID in hex"
+            "subject", "iss and sub are missing or differ", "set both to the principal's ID in hex"
         )
     try:
         principal = bytes.fromhex(issuer)

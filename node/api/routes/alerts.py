@@ -114,9 +114,9 @@ class GoodsAlert:
     """An alert about goods, caused by a transaction that `sender` signed for `organization`.
 
     `kind` is the kind of the action that caused the alert, or `excursion`. If the action was
-    rejected, `kind` has the prefix `rejected.` and `code` is the error code. `subject` is the ID of
-    the recall, suspect report or request to verify a pack, if any. `things` are the affected items,
-    lots or products.
+    rejected, `kind` is `shipment.unannounced` or starts with `rejected.`, and `code` is the error
+    code. `subject` is the ID of the recall, suspect report or request to verify a pack, if any.
+    `things` are the affected items, lots or products.
     """
 
     kind: str

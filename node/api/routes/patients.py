@@ -168,7 +168,7 @@ async def get_identity(call: Call) -> IdentityStatus:
 
 @ROUTES.get(endpoints.IDENTITY_CHANGES, PATIENT_DATA, PATIENT, *paginated(CHANGE_CURSOR_BYTES))
 async def list_identity_changes(call: Call) -> Page[ListedChange]:
-    """Lists the first keys, key recoveries, merges and separations of a patient, oldest first.
+    """Lists a patient's first keys, key recoveries, merges, separations and joins, oldest first.
 
     The caller must be allowed to see the patient's consents, or be a proxy appointed as guardian.
     If someone has objected to a change, the privacy officers of any organization that treats

@@ -27,8 +27,8 @@ COUNTED_MAX: Final = 5_000
 """How many accesses one page of access statistics covers. Later pages count the rest."""
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
-"""The access rule for listing erasures and legal holds, which admits privacy officers,
-administrators and services."""
+"""The access rule for listing erasures, identity changes and legal holds, which admits privacy
+officers, administrators and services."""
 _TIME_MAX: Final = 2**53 - 1
 PERIOD: Final = (
     number("from", 0, _TIME_MAX, "the start time, inclusive (UTC milliseconds)", 0),
@@ -160,7 +160,7 @@ async def _own_organization(call: Call) -> str:
         raise Problem(
             403,
             "auth.organization",
-            "privacy officers can see only their own organization's tasks and accesses",
+            "only a regulator's staff can see another organization's tasks and accesses",
             field="path.member",
             fix=f"request the list for {own}",
         )

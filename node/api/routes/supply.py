@@ -78,7 +78,7 @@ ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 200
 OUTCOMES_LISTED_MAX: Final = 1_000
 ALERT_PAGES_MAX: Final = 16
-"""The most pages of state entries that one request scans for alerts. If there are more, the
+"""The most pages of alerts, even empty ones, that one request reads. If there are more, the
 response marks its list of alerts as truncated."""
 BLOCKS_MAX: Final = 1_000
 """The most blocks that one API response scans for rejected supply chain transactions."""
@@ -349,7 +349,7 @@ async def get_party(call: Call) -> LocationOwner:
 
 @ROUTES.get(endpoints.SHIPMENTS, COMMON_DATA, _SHIPMENT_STATE, _SENDER, _RECEIVER, *paginated(16))
 async def list_shipments(call: Call) -> Page[Shipment]:
-    """Lists the shipments that have not been received, earliest due date first."""
+    """Lists the shipments that have not been fully received, earliest due date first."""
     limit, after = call.arguments["limit"], call.arguments["after"]
     last = (int.from_bytes(after[:8]), int.from_bytes(after[8:])) if after else None
     sender, receiver = call.arguments["from"], call.arguments["to"]

@@ -149,7 +149,7 @@ class Examiner:
 
     def _ledger_name(self, label: Scanned) -> str | None:
         """Returns the ledger's identifier for the pack with the scanned `label`, or None if the
-        product has hidden serial numbers and this node lacks its product key."""
+        product has hidden serial numbers and `serial_key` returns no key for it."""
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:

@@ -60,7 +60,7 @@ async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, st
         raise Problem(
             400,
             "http.malformed_form",
-            "the body is not a valid UTF-8 form",
+            f"the body is not a valid UTF-8 form, or has more than {FIELDS_MAX} fields",
             field="body",
             extra=_OAUTH_ERROR,
         ) from None
@@ -156,5 +156,5 @@ def _too_large(bytes_max: int) -> Problem:
         "http.body_too_large",
         f"the body exceeds {bytes_max} bytes",
         field="body",
-        fix="upload large attachments first, with PUT /v1/attachments/{hash}",
+        fix="send less; upload a transaction's large attachments with PUT /v1/attachments/{hash}",
     )

@@ -105,8 +105,7 @@ class Slot:
 
 
 class LimitedConnection(Protocol):
-    """The interface that an HTTP connection must provide so that open connections can be
-    limited."""
+    """The interface that `ConnectionLimiter` requires of an HTTP connection."""
 
     slot: Slot
 

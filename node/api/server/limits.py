@@ -35,9 +35,9 @@ SHUTDOWN_S_MAX: Final = 5.0
 
 # Requests
 CALLER_REQUESTS_MAX: Final = 256
-"""The maximum number of concurrent requests by one principal."""
+"""The most concurrent requests by one of this member's principals, or by all of another's."""
 ADDRESS_REQUESTS_MAX: Final = 64
-"""The maximum number of concurrent anonymous requests from one address."""
+"""The maximum number of concurrent anonymous requests from one address range."""
 REQUESTS_MAX: Final = 2_048
 URL_BYTES_MAX: Final = 8_000
 """The maximum length of the path and query, before decoding."""

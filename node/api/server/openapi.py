@@ -35,7 +35,7 @@ _DESCRIPTIONS: Final = {
     Scope.LEDGER_COMMON: "Read goods, proposals and node status, but nothing about patients",
     Scope.EPCIS_CAPTURE: "Capture EPCIS events on behalf of the node's organization",
     Scope.EPCIS_QUERY: "Query the EPCIS events that the node's organization may read",
-    Scope.NODE_OPERATE: "Read node status and metrics; only for the node's own staff",
+    Scope.NODE_OPERATE: "Manage the node; only for its member's administrators and services",
 }
 _FHIR_DESCRIPTION: Final = (
     "Use the gateway's FHIR API; only for the node's own clinicians and services. Also available "
