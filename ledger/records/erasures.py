@@ -36,13 +36,16 @@ from ledger.schema.care import (
 )
 from ledger.schema.fields import Categories
 from ledger.schema.policies import policies
-from ledger.schema.record import RecordEntry
+from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
 """The most attachments that one `erasure.approve` action marks as erased."""
 STEP_ENTRIES_MAX: Final = 256
 """The most state entries that one `erasure.approve` action examines. Later actions do the rest."""
+VERSIONS_CHECKED_MAX: Final = 64
+"""The most versions of a record whose categories are checked for legal holds. A record with more
+versions cannot be erased while the patient has any legal hold."""
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:
@@ -66,8 +69,6 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
         raise Rejected("scope.erased", "record")
     if ERASURE.get(request.state, action.erasure) is not None:
         raise Rejected("erasure.exists", "erasure")
-    if is_held(request.state, patient, category):
-        raise Rejected("erasure.on_hold", "erasure")
     entry = ErasureEntry(
         action.category,
         action.record,
@@ -79,6 +80,8 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
         0,
         None,
     )
+    if is_on_hold(request.state, action.erasure, entry):
+        raise Rejected("erasure.on_hold", "erasure")
     ERASURE.put(request.state, action.erasure, entry=entry)
     request.state.write(
         _open_key(home, action.erasure, entry), ERASURE_OPEN, CaseEntry(action.erasure)
@@ -113,12 +116,19 @@ def approve(request: Request, action: ErasureApprove) -> None:
 
 def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
     """Returns True if a legal hold prevents approving this erasure. False once it is approved."""
-    category = entry.category
-    if entry.record is not None:
-        target = target_of(state, entry.record)
-        assert target is not None, "the record of an erasure is missing from the state"
-        category = target.category
-    return entry.status == "requested" and is_held(state, owner_of(erasure), category)
+    patient, record = owner_of(erasure), entry.record
+    if entry.status != "requested" or not is_held(state, patient, entry.category):
+        return False
+    if record is None:
+        return True
+    current = RECORD.get(state, record)
+    assert current is not None, "the record of an erasure is missing from the state"
+    if current.version > VERSIONS_CHECKED_MAX:
+        return True
+    # The erasure covers every version, and an amendment can move a record out of a held category.
+    earlier = (RECORD_VERSION.get(state, record, each) for each in range(1, current.version))
+    categories = {it.content.category for it in (current, *earlier) if it and it.content}
+    return any(is_held(state, patient, each) for each in categories)
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:

@@ -7,7 +7,8 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
-from ledger.records.erasures import STEP_HASHES_MAX
+from ledger.actions import Action
+from ledger.records.erasures import STEP_HASHES_MAX, VERSIONS_CHECKED_MAX
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import (
     ERASURE,
@@ -361,6 +362,27 @@ def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
     assert harness.submit("admin-a", APPROVAL) == OK
     listed = dict(HOLD.page(harness.state, ANNA, limit=9))
     assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
+
+
+@pytest.mark.parametrize("later_versions", [1, 2, VERSIONS_CHECKED_MAX])
+@pytest.mark.parametrize("is_retracted", [False, True])
+@pytest.mark.parametrize("is_requested_first", [False, True])
+def test_legal_hold_covers_a_record_that_left_its_category(
+    harness: Harness, later_versions: int, *, is_retracted: bool, is_requested_first: bool
+) -> None:
+    """Erasing a record erases all of its versions, including those in the held category."""
+    versions = range(2, 2 + later_versions)
+    moves: list[Action] = [amendment(each, SCAN, f"general {each}") for each in versions]
+    moves += [RecordRetract(SCAN, versions.stop)] if is_retracted else []
+    assert harness.submit("gateway-a", *moves) == OK
+    if is_requested_first:
+        assert harness.submit("anna", erasure(record=SCAN)) == OK
+    assert harness.submit("admin-a", hold(category=IMAGING)) == OK
+    attempt = ("admin-a", APPROVAL) if is_requested_first else ("anna", erasure(record=SCAN))
+    assert harness.submit(*attempt).code == "erasure.on_hold"
+    assert harness.submit("anna", erasure("never held", record=RECORD)) == OK
+    assert harness.submit("admin-a", HoldRelease(case_of("anna", "hold"))) == OK
+    assert harness.submit(*attempt) == OK
 
 
 def test_checks_who_places_and_lifts_legal_holds(harness: Harness) -> None:
