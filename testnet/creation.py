@@ -16,7 +16,7 @@ from client.genesis_file import save_card, save_genesis
 from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
 from node.operator.directory import Directory
-from node.operator.errors import UnknownNode
+from node.operator.errors import AlreadyExists, UnknownNode
 from node.operator.founding import make_genesis
 from node.operator.keys import (
     RANDOM_PASSPHRASE,
@@ -61,11 +61,29 @@ class Settings:
 
 
 def make_testnet(path: Path, settings: Settings) -> Testnet:
-    """Creates a network in `path`, deleting any folders there named `wallets` or after a member."""
+    """Creates a network in `path`. Raises `AlreadyExists` if that directory is not empty."""
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if Directory(path).contents():
+        raise AlreadyExists(
+            f"{path} is not empty",
+            why="a test network needs its own directory, because down --purge deletes all of it",
+        )
+    try:
+        return _write_testnet(path, settings)
+    except BaseException:
+        # Leftovers would block the next attempt.
+        for each in Directory(path).contents():
+            if each.is_dir():
+                shutil.rmtree(each)
+            else:
+                each.unlink()
+        raise
+
+
+def _write_testnet(path: Path, settings: Settings) -> Testnet:
     random = os.urandom if settings.seed is None else seeded(settings.seed)
     members = plan_members(settings.validators)
     _check_overrides(settings, [member.id for member in members if member.with_node])
-    path.mkdir(mode=0o700, parents=True, exist_ok=True)
     organizations = [
         new_organization(member.id, member.name, member.role, random, with_node=member.with_node)
         for member in members
@@ -130,10 +148,7 @@ def _check_overrides(settings: Settings, names: Collection[str]) -> None:
 def _create_directory(
     testnet: Testnet, organization: Organization, settings: Settings, random: Random
 ) -> Directory:
-    path = testnet.path / organization.id
-    if path.exists():
-        shutil.rmtree(path)
-    directory = Directory(path)
+    directory = Directory(testnet.path / organization.id)
     directory.create()
     save_organization(directory.keys_path, organization, None, random)
     if organization.node is None:
@@ -174,10 +189,7 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
 
 
 def _save_wallets(path: Path, organizations: list[Organization], random: Random) -> None:
-    if path.exists():
-        shutil.rmtree(path)
     path.mkdir(mode=0o700)
-    assert path.name == WALLETS
     passphrase = new_passphrase(random)
     write_atomically(path / PASSPHRASE, passphrase + b"\n")
     for each in organizations:

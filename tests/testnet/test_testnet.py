@@ -13,7 +13,7 @@ from cli.dev.testnet import _program_name
 from client.wallets.wallet import load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
-from node.operator.errors import OperatorError
+from node.operator.errors import AlreadyExists, OperatorError
 from testnet import processes
 from testnet.creation import Settings, make_testnet
 from testnet.plan import PORT_MAX, PORT_MIN, free_ports, plan_members, seeded
@@ -135,6 +135,22 @@ def test_settings_can_be_overridden_for_all_nodes_or_one(tmp_path: Path) -> None
 def test_rejects_invalid_overrides(tmp_path: Path, overrides: dict[str, dict[str, object]]) -> None:
     with pytest.raises(OperatorError):
         make_testnet(tmp_path, Settings(1, overrides=overrides))
+    assert make_testnet(tmp_path, Settings(1)) == load_testnet(tmp_path), "a retry must succeed"
+
+
+@pytest.mark.parametrize(
+    "name", ["wallets/mine.wallet", "hospital-a/keys/node", "genesis.json", "a"]
+)
+def test_creates_a_network_only_in_an_empty_directory(tmp_path: Path, name: str) -> None:
+    """`down --purge` deletes the whole directory, so it must hold nothing else."""
+    file = tmp_path / name
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_bytes(b"the only copy")
+    with pytest.raises(AlreadyExists, match="is not empty"):
+        make_testnet(tmp_path, Settings(1))
+    assert [each.read_bytes() for each in tmp_path.rglob("*") if each.is_file()] == [
+        b"the only copy"
+    ]
 
 
 def test_rejects_a_damaged_state_file(tmp_path: Path) -> None:
