@@ -122,7 +122,7 @@ def run_once(run: Run, *, real_signatures: bool = False) -> Outcome:
     if not run.scenario:
         return run_guarded(run.seed, real_signatures=real_signatures)
     scenario = load_scenario(Path(run.scenario))
-    return guarded(run, partial(play, scenario, run.seed))
+    return guarded(run, partial(play, scenario, run.seed, real_signatures=real_signatures))
 
 
 def run_guarded(seed: int, **arguments: object) -> Outcome:

@@ -53,6 +53,7 @@ def play(
     actions: "ScenarioActions | None" = None,
     observers: Iterable[Observer] = (),
     keep_trace: bool = False,
+    real_signatures: bool = False,
     finished: Callable[[Simulation], None] = lambda _: None,
 ) -> Outcome:
     """Runs `scenario` with `seed`, and calls `finished` with the simulation before closing it.
@@ -74,6 +75,7 @@ def play(
         conditions=copy(scenario.conditions),
         observers=(views, actions, *observers),
         keep_trace=keep_trace,
+        real_signatures=real_signatures,
         standbys=scenario.standbys,
     )
     outcome = Outcome(seed, scenario.nodes, scenario=str(scenario.path))

@@ -21,6 +21,7 @@ from simulator.faults.adversaries import ADDED_ADVERSARIES
 from simulator.faults.swarm import SIZES, TWINS, draw
 from simulator.reports.report import ExitCode, Report
 from simulator.run import Outcome, Run, run_seed
+from simulator.runtime.signatures import KeyedHashes
 from simulator.runtime.trace import Event, Trace
 from simulator.scenarios.scenario import swarm_rates
 from tests.cli import terminal
@@ -73,6 +74,17 @@ def test_real_signatures_give_the_same_result_as_keyed_hashes() -> None:
     outcome = run_seed(11, real_signatures=True)
     assert outcome.passed
     assert outcome.acknowledged == run_seed(11).acknowledged
+
+
+@pytest.mark.parametrize("mode", ["--seeds", "--repro"])
+def test_scenario_can_use_real_signatures(
+    simulate: Simulate, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, mode: str
+) -> None:
+    monkeypatch.delattr(KeyedHashes, "crypto_sign")
+    scenario = tmp_path / "idle.toml"
+    scenario.write_text('title = "Idle"\nnodes = 4\nseconds = 1\n', encoding="utf-8")
+    outcome = simulate(mode, "1", str(scenario), "--real-signatures", "--jobs", "1")
+    assert outcome.code == 0, outcome
 
 
 def test_twenty_seeds_cover_every_size() -> None:
