@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar, get_args
 import click
 
 from chain.document import to_document
+from chain.errors import InvalidMessage
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
 from cli.records.bundle_submission import now_ms
 from cli.records.category import category_label
@@ -193,9 +194,10 @@ async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None
 async def _if_readable(note: Awaitable[str]) -> str | None:
     try:
         return await note
-    except (NotARecipient, Tampered):
+    except (NotARecipient, Tampered, InvalidMessage):
         return None
     except ApiError as error:
-        if error.status in {404, 410}:
+        # The author can pass off any attachment as a note, even one too large to download.
+        if error.status in {404, 410} or error.code == "api.unusable":
             return None
         raise

@@ -10,6 +10,7 @@ import pytest
 from chain.keys import EncryptionKey
 from cli.records import bundle_submission
 from client.builder import TransactionBuilder
+from client.crypto.category import SealedAttachment
 from client.genesis_file import save_genesis
 from client.wallets.wallet import load_wallet, recipient, update_wallet
 from ledger.codes import REJECTIONS
@@ -99,6 +100,20 @@ def test_notes_cannot_control_the_terminal(cli: PatientCommands) -> None:
     )
     shown_text = cli.output("access", "requests", "--as", cli.patient)
     assert shown_text.splitlines()[1].endswith("one [2J 1m two")
+
+
+@pytest.mark.parametrize("size", [10, 60_000])
+def test_malformed_or_huge_note_does_not_hide_an_emergency(
+    cli: PatientCommands, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 50_000)
+    monkeypatch.setattr("client.builder.seal_note", lambda *_: SealedAttachment(bytes(size), ()))
+    opened = cli.ok(
+        *("emergency", "open", "--patient", cli.pseudonym),
+        *("--note-file", cli.file("note", CANARY), "--as", "hospital-b-doctor"),
+    )
+    (seen,) = cli.ok("emergency", "list", "--as", cli.patient)["emergencies"]
+    assert (seen["id"], seen["reason"]) == (opened["emergency"], None)
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
