@@ -56,7 +56,11 @@ def timestamp(text: str) -> int:
 
 def end_timestamp(text: str) -> int:
     """Parses an ISO 8601 date or time to UTC milliseconds. A date means the end of that day."""
-    return timestamp(text) + (DAY_MS if len(text) == len("2026-12-31") else 0)
+    try:
+        dt.date.fromisoformat(text)
+    except ValueError:
+        return timestamp(text)
+    return timestamp(text) + DAY_MS
 
 
 patient_option = click.option(

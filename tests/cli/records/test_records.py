@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from chain.keys import EncryptionKey
+from cli.options import end_timestamp, timestamp
 from cli.records import bundle_submission
 from client.builder import TransactionBuilder
 from client.crypto.category import SealedAttachment
@@ -114,6 +115,11 @@ def test_malformed_or_huge_note_does_not_hide_an_emergency(
     )
     (seen,) = cli.ok("emergency", "list", "--as", cli.patient)["emergencies"]
     assert (seen["id"], seen["reason"]) == (opened["emergency"], None)
+
+
+@pytest.mark.parametrize("day", ["2030-12-31", "20301231", "2031W012", "2031-01-01T00"])
+def test_end_date_includes_that_day(day: str) -> None:
+    assert end_timestamp(day) == timestamp("2031-01-01")
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
