@@ -149,7 +149,10 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
         consent="id",
         grantee="grantee",
         effect="effect",
-        purposes=lambda each: [PURPOSES[purpose] for purpose in each["purposes"]] or "any",
+        purposes=lambda each: (
+            [PURPOSES[purpose] for purpose in each["purposes"]]
+            or ("any but research" if each["effect"] == "permit" else "any")
+        ),
         categories="about",
         until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
         status=lambda each: each["status"] if each["revoked_ms"] is None else "revoked",

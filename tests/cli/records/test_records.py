@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import time
 from pathlib import Path
 
@@ -120,6 +121,14 @@ def test_malformed_or_huge_note_does_not_hide_an_emergency(
 @pytest.mark.parametrize("day", ["2030-12-31", "20301231", "2031W012", "2031-01-01T00"])
 def test_end_date_includes_that_day(day: str) -> None:
     assert end_timestamp(day) == timestamp("2031-01-01")
+
+
+def test_consent_list_shows_that_only_a_denial_covers_research(cli: PatientCommands) -> None:
+    cli.ok("consent", "grant", "hospital-b", "--as", cli.patient)
+    cli.ok("consent", "grant", "regulator", "--deny", "--as", cli.patient)
+    shown = cli.output("consent", "list", "--as", cli.patient)
+    assert re.search(r"permit +any but research  ", shown)
+    assert re.search(r"deny +any  ", shown)
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
