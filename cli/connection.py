@@ -183,6 +183,8 @@ def resolve(options: ConnectionOptions) -> Endpoint:
         unlocked = named or _unlock(options, testnet, directory)
     else:
         unlocked = _unlock(options, testnet, directory)
+    if directory is None and options.directory is None and not unlocked.demo:
+        testnet = None  # The node at --api need not belong to the default test network.
     return Endpoint(_address(options, directory), unlocked, testnet)
 
 

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,9 @@ from ledger.ids import derived_categories
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import ReaderIntroduce
 from ledger.schema.record import KeyRelease
+from testnet.state import load_testnet, save_testnet
 from tests.cli.member_commands import SAMPLES, PatientCommands
+from tests.cli.terminal import descriptor
 from tests.gateway.unusual_blocks import set_encryption_key
 from tests.support.randomness import random_bytes
 
@@ -129,6 +132,19 @@ def test_consent_list_shows_that_only_a_denial_covers_research(cli: PatientComma
     shown = cli.output("consent", "list", "--as", cli.patient)
     assert re.search(r"permit +any but research  ", shown)
     assert re.search(r"deny +any  ", shown)
+
+
+def test_default_test_network_is_not_assumed_for_another_node(
+    cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other = cli.path / "other"
+    other.mkdir()
+    save_testnet(replace(load_testnet(cli.path), path=other, genesis_hash="00" * 32))
+    monkeypatch.setattr("cli.connection.DEFAULT_DIRECTORY", other)
+    monkeypatch.delenv("MEDLOCK_DIR")
+    wallet = cli.path / "wallets" / f"{cli.patient}.wallet"
+    signer = ("--as", wallet, "--passphrase-fd", descriptor(b"secret"))
+    cli.ok("consent", "grant", "hospital-b", *signer)
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
