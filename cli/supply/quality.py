@@ -230,6 +230,8 @@ async def show(session: Session, recall: bytes) -> None:
             text += f"\nsold outside: {format_amount(share['amount'])}"
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
+    if entry["ahead"] is not None and not entry["lifted"]:
+        text += "\nthe recall has not reached all lots made from these goods, so some may be usable"
     await print_goods(session, found, text)
 
 

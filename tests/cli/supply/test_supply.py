@@ -462,6 +462,26 @@ def test_recall_author_decides_about_derived_lots(
     assert ("1, 4 KGM" if code else "4 KGM") in shown
 
 
+def test_recall_shows_that_it_has_not_reached_all_derived_lots(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object, **__: object) -> None:
+        raise KeyboardInterrupt
+
+    cli.commission(lot="PARTLY")
+    lot, warning = f"01/{PRODUCT}/10/PARTLY", "has not reached all lots"
+    command = ("supply", "recall", "open", lot, "--class", "I")
+    with monkeypatch.context() as patch:
+        patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
+        patch.setattr("cli.supply.quality.replace", interrupt)
+        assert cli.run(*command, "--as", "manufacturer-administrator").code == 130
+    recalls = cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
+    (partial,) = (each["id"] for each in recalls if each["recall"]["scope"] == [lot])
+    assert warning in cli.output("supply", "recall", "show", partial, "--as", "regulator")
+    whole = cli.ok(*command, "--as", "manufacturer-administrator")["recall"]
+    assert warning not in cli.output("supply", "recall", "show", whole, "--as", "regulator")
+
+
 def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok(
