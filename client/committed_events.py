@@ -98,6 +98,15 @@ def _is_for(tags: Iterable[bytes], tag: bytes | None) -> bool:
     return tag is not None and any(compare_digest(each, tag) for each in tags)
 
 
+def only_event(document: bytes) -> Event:
+    """Parses a committed event's decrypted `document`, which the ledger could not check. Raises
+    `InvalidMessage` unless it is valid and has exactly one event."""
+    events = parse_document(document).events
+    if len(events) != 1:
+        raise InvalidMessage("event.not_one", "", "expected exactly one event in the document")
+    return events[0]
+
+
 async def read_event(
     reader: RecordReader, api: Client, chain_id: str, entry: EventEntry
 ) -> Event | None:
@@ -106,7 +115,7 @@ async def read_event(
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
-        return parse_document(open_document(attachment, entry, key, chain_id)).events[0]
+        return only_event(open_document(attachment, entry, key, chain_id))
     except (NotARecipient, Tampered, InvalidMessage):
         return None
     except ApiError as error:

@@ -7,8 +7,8 @@ from chain.errors import InvalidMessage
 from cli.output import one_line
 from cli.session import Session
 from client import endpoints
+from client.committed_events import only_event
 from client.crypto.hidden_serials import ProductKeys
-from client.epcis.document import parse_document
 from client.epcis.events import Event, SensorReport
 from client.epcis.facts import parties_named
 from client.epcis_reading import OpenedEvent, compare, document_name, open_document
@@ -92,7 +92,7 @@ async def _opened(
         key = await reader.category_key(document_name(entry))
         attachment = await session.api.attachment(entry.content.ciphertext)
         raw = open_document(attachment, entry, key, session.network.chain_id)
-        (event,) = parse_document(raw).events
+        event = only_event(raw)
         hidden = await products.readable(event)
         opened = compare(event, raw, entry, key, await parties.of(event), hidden)
     except NotARecipient:

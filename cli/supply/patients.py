@@ -21,9 +21,9 @@ from cli.output import format_time, one_line, table
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
+from client.committed_events import only_event
 from client.crypto.hidden_serials import ProductKeys
 from client.dispensing import patient_of, tag_keys
-from client.epcis.document import parse_document
 from client.epcis.facts import hidden_name
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
@@ -159,7 +159,7 @@ class _Search:
             key = await self.reader.category_key(document_name(entry))
             attachment = await self.session.api.attachment(entry.content.ciphertext)
             raw = open_document(attachment, entry, key, self.session.network.chain_id)
-            (event,) = parse_document(raw).events
+            event = only_event(raw)
         except (NotARecipient, Tampered, InvalidMessage) as error:
             return None, error.code
         except ApiError as error:

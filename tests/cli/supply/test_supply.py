@@ -8,6 +8,7 @@ from hashlib import sha256
 
 import pytest
 
+from client.builder import TransactionBuilder
 from client.wallets.wallet import load_wallet
 from ledger.ids import event_category, organization_owner
 from testnet.goods import events, names
@@ -480,6 +481,35 @@ def test_recall_shows_that_it_has_not_reached_all_derived_lots(
     assert warning in cli.output("supply", "recall", "show", partial, "--as", "regulator")
     whole = cli.ok(*command, "--as", "manufacturer-administrator")["recall"]
     assert warning not in cli.output("supply", "recall", "show", whole, "--as", "regulator")
+
+
+@pytest.mark.parametrize("count", [0, 2])
+def test_document_without_exactly_one_event_is_reported_as_invalid(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    (pack,), lot = cli.fresh(1), f"COUNT{count}"
+    given = events.dispensing("hospital-a", [pack], AT_MS + 3)
+    cli.capture(
+        "manufacturer",
+        events.commissioning("manufacturer", [pack], lot, EXPIRY, AT_MS),
+        events.shipping("manufacturer", [pack], "hospital-a", AT_MS + 1),
+    )
+    cli.capture("hospital-a", events.receiving("hospital-a", [pack], AT_MS + 2))
+    forged = json.dumps(events.document([given] * count, AT_MS)).encode()
+    seal = TransactionBuilder.seal_event
+    monkeypatch.setattr(
+        TransactionBuilder, "seal_event", lambda self, event, _, key: seal(self, event, forged, key)
+    )
+    cli.capture("hospital-a", given, more=("--patient", "P"))
+    trace = cli.output("supply", "trace", pack, "--documents", "--as", "regulator")
+    assert "DOCUMENT IS INVALID: event.not_one" in trace
+    recall = cli.ok(
+        *("supply", "recall", "open", f"01/{PRODUCT}/10/{lot}", "--class", "I"),
+        *("--as", "manufacturer-administrator"),
+    )["recall"]
+    search = ("supply", "recall", "patients", recall, "--patients", cli.file("patients", "P"))
+    (found,) = cli.ok(*search, "--as", "hospital-a")["given"]
+    assert (found["patient"], found["why"]) == (None, "event.not_one")
 
 
 def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
