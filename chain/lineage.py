@@ -21,7 +21,7 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.keys import Domain, payload, verify
-from chain.merkle import MerkleTree
+from chain.merkle import EMPTY_ROOT
 from chain.transaction import Approval
 from chain.types import Hash, MemberId
 from chain.validators import VALIDATORS_MAX, ValidatorSet
@@ -31,7 +31,6 @@ LINEAGE_MAX: Final = 10_000
 change."""
 PROOF_BYTES_MAX: Final = 256 << 20
 """The size limit of a receipt or state proof. It fits the longest lineage, in binary or JSON."""
-_EMPTY_ROOT: Final = MerkleTree(()).root
 
 
 class LineageStep(Record, frozen=True):
@@ -103,7 +102,7 @@ class Checkpoint(Record, frozen=True):
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.
-        adopted = {(it.height + 1, it.hash) for it in signed if it.transaction_root != _EMPTY_ROOT}
+        adopted = {(it.height + 1, it.hash) for it in signed if it.transaction_root != EMPTY_ROOT}
         height = 0
         for header in (each.header for each in self.recoveries):
             is_known = header in signed or (header.height, header.parent_hash) in adopted

@@ -24,10 +24,10 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
+from ledger.schema.policies import DAY_MS
 from node.operator.errors import InvalidArgument
 
 R = TypeVar("R")
-DAY_MS: Final = 86_400_000
 DAYS_MAX: Final = 36_500
 PURPOSES: Final[dict[Purpose, str]] = {
     "TREAT": "treatment",

@@ -253,8 +253,7 @@ def heal(path: Path) -> None:
 def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
     """Stop all nodes."""
     network = load_testnet(path)
-    with Bar("Stopping"):
-        stopped = take_down(network)
+    stopped = take_down(network)
     if delete:
         purge(network)
     print_document({"stopped": stopped, "purged": delete}, f"stopped {len(stopped)} nodes")
@@ -295,8 +294,7 @@ def _bring_up(
         asyncio.run(await_ready(network, started, bar.to))
     height = _highest_block(network)
     if samples and height == 0:
-        with Bar("Loading the sample data"):
-            asyncio.run(load_samples(network))
+        asyncio.run(load_samples(network))
         height = _highest_block(network)
     with Bar(f"Waiting for height {height} on all nodes", height) as bar:
         return asyncio.run(await_agreement(network, height, bar.to))
@@ -397,9 +395,8 @@ def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]
             )
         return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
 
-    with Bar(f"Waiting for {name}"):
-        if not processes.wait_until(responds, processes.START_S):
-            raise NetworkNotReady(f"{name} is not responding")
+    if not processes.wait_until(responds, processes.START_S):
+        raise NetworkNotReady(f"{name} is not responding")
 
 
 def _follow(log: Path) -> Iterator[str]:

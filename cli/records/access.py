@@ -9,7 +9,6 @@ from chain.document import to_document
 from chain.types import PrincipalKind
 from cli.arguments import PRINCIPAL_ID, hex_id, require
 from cli.options import (
-    DAY_MS,
     PURPOSES,
     category_option,
     decrypt_note,
@@ -37,6 +36,7 @@ from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import AccessDecide, AccessDispute, AccessResolve, DisputeEntry
 from ledger.schema.fields import Effect, Outcome, Purpose
+from ledger.schema.policies import DAY_MS
 from node.operator.errors import InvalidArgument
 
 READERS: Final[dict[PrincipalKind, str]] = {

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.dev.demo_runner import DemoRunner, StepFailed, StepResult
+from cli.records.bundle_submission import now_ms
 from cli.supply.formatting import format_totals
+from ledger.schema.policies import HOUR_MS
 from node.operator.errors import Exit
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
@@ -30,7 +32,6 @@ BULK: Final = names.gtin(10_102)
 LOT: Final = "A2611"
 EXPIRED_LOT: Final = "E2610"
 PATIENT: Final = "our patient 4711"
-HOUR_MS: Final = 3_600_000
 
 
 def run_supply_demo(
@@ -118,7 +119,7 @@ class _SupplyDemo:
         return self.runner.file(f"{name}.json", self.goods.renamed(text))
 
     def _event(self, name: str, *made: events.Event) -> str:
-        return self.runner.file(f"{name}.json", json.dumps(events.document(made, _now_ms())))
+        return self.runner.file(f"{name}.json", json.dumps(events.document(made, now_ms())))
 
     def _capture(self, description: str, file: str, member: str, *more: str) -> Any:
         return self.runner.expect_success(
@@ -183,14 +184,14 @@ class _SupplyDemo:
             MANUFACTURER,
         )
         again = events.commissioning(
-            MANUFACTURER, [goods.pack(1)], "COPY" + goods.run, "2031-06-30", _now_ms()
+            MANUFACTURER, [goods.pack(1)], "COPY" + goods.run, "2031-06-30", now_ms()
         )
         self._try(
             "A serial number cannot be given to a second pack, so a copied label is useless.",
             "copied-label", again, MANUFACTURER, "supply.already_commissioned",
         )  # fmt: skip
         stranger = events.commissioning(
-            WHOLESALER, [goods.pack(99)], LOT + goods.run, "2031-06-30", _now_ms()
+            WHOLESALER, [goods.pack(99)], LOT + goods.run, "2031-06-30", now_ms()
         )
         self._try(
             "Only the manufacturer can commission packs of its product.",
@@ -205,7 +206,7 @@ class _SupplyDemo:
     def _to_wholesaler(self) -> None:
         goods = self.goods
         pallet = goods.unit(10)
-        stolen = events.shipping(OTHER, [pallet], WHOLESALER, _now_ms())
+        stolen = events.shipping(OTHER, [pallet], WHOLESALER, now_ms())
         self._try(
             "Hospital B cannot ship goods that are not in its custody.",
             "stolen", stolen, OTHER, "supply.not_custodian",
@@ -215,7 +216,7 @@ class _SupplyDemo:
             self._sample("shipping"),
             MANUFACTURER,
         )
-        diverted = events.receiving(OTHER, [pallet], _now_ms())
+        diverted = events.receiving(OTHER, [pallet], now_ms())
         self._try(
             "Only the named receiver can receive the pallet.",
             "diverted", diverted, OTHER, "supply.not_receiver",
@@ -249,7 +250,7 @@ class _SupplyDemo:
             *("principal", "enroll", file, "--as", WHOLESALER + ADMINISTRATOR),
             outcome=lambda made: f"enrolled at height {made['height']}",
         )
-        since_ms = _now_ms() - 2 * HOUR_MS
+        since_ms = now_ms() - 2 * HOUR_MS
         attached = events.attaching(WHOLESALER, goods.unit(2), goods.logger, since_ms)
         self._capture("The logger is attached to the second case.", self._event("logger", attached),
                       WHOLESALER)  # fmt: skip
@@ -279,15 +280,15 @@ class _SupplyDemo:
             HOSPITAL,
             *("--patient", PATIENT),
         )
-        twice = events.dispensing(HOSPITAL, [goods.pack(1)], _now_ms())
+        twice = events.dispensing(HOSPITAL, [goods.pack(1)], now_ms())
         self._try("A pack cannot be dispensed twice.", "twice", twice, HOSPITAL, "supply.final")
 
     def _cold_chain(self) -> None:
         goods = self.goods
         case = goods.unit(2)
-        now_ms = _now_ms()
+        end_ms = now_ms()
         warm = events.measuring(
-            WHOLESALER, case, goods.logger, ("6.5", "11.5"), (now_ms - HOUR_MS, now_ms)
+            WHOLESALER, case, goods.logger, ("6.5", "11.5"), (end_ms - HOUR_MS, end_ms)
         )
         self._capture(
             "The logger's readings arrive: the second case was too warm for an hour.",
@@ -296,10 +297,10 @@ class _SupplyDemo:
         )
         self._capture(
             "Hospital A opens the second case.",
-            self._event("second-case", events.unpacking(HOSPITAL, case, _now_ms())),
+            self._event("second-case", events.unpacking(HOSPITAL, case, now_ms())),
             HOSPITAL,
         )
-        spoilt = events.dispensing(HOSPITAL, [goods.pack(7)], _now_ms())
+        spoilt = events.dispensing(HOSPITAL, [goods.pack(7)], now_ms())
         self._try(
             "The packs from that case cannot be dispensed unless the manufacturer releases them.",
             "spoilt", spoilt, HOSPITAL, "supply.excursion",
@@ -327,7 +328,7 @@ class _SupplyDemo:
         goods = self.goods
         false = goods.barcode(666)
         self._expect_blocked("Hospital B is offered a counterfeit pack.", false, OTHER, "unknown")
-        invented = events.dispensing(OTHER, [goods.pack(666)], _now_ms())
+        invented = events.dispensing(OTHER, [goods.pack(666)], now_ms())
         self._try(
             "Hospital B cannot dispense the counterfeit.",
             "invented", invented, OTHER, "supply.unknown_item",
@@ -352,11 +353,11 @@ class _SupplyDemo:
     def _expired(self) -> None:
         goods = self.goods
         pack = goods.pack(50)
-        yesterday = time.strftime("%Y-%m-%d", time.gmtime(_now_ms() / 1_000 - 86_400))
+        yesterday = time.strftime("%Y-%m-%d", time.gmtime(now_ms() / 1_000 - 86_400))
         made = events.commissioning(
-            MANUFACTURER, [pack], EXPIRED_LOT + goods.run, yesterday, _now_ms()
+            MANUFACTURER, [pack], EXPIRED_LOT + goods.run, yesterday, now_ms()
         )
-        sent = events.shipping(MANUFACTURER, [pack], HOSPITAL, _now_ms()) | {
+        sent = events.shipping(MANUFACTURER, [pack], HOSPITAL, now_ms()) | {
             "disposition": "disposed"
         }
         self._capture(
@@ -366,25 +367,25 @@ class _SupplyDemo:
         )
         self._capture(
             "Hospital A receives the expired pack.",
-            self._event("expired-arrives", events.receiving(HOSPITAL, [pack], _now_ms())),
+            self._event("expired-arrives", events.receiving(HOSPITAL, [pack], now_ms())),
             HOSPITAL,
         )
         self._try(
             "The expired pack cannot be dispensed.",
-            "expired-given", events.dispensing(HOSPITAL, [pack], _now_ms()), HOSPITAL,
+            "expired-given", events.dispensing(HOSPITAL, [pack], now_ms()), HOSPITAL,
             "supply.expired",
         )  # fmt: skip
 
     def _quantity(self) -> None:
         goods = self.goods
-        made = events.making(MANUFACTURER, goods.bulk, "100", "KGM", "2031-06-30", _now_ms())
+        made = events.making(MANUFACTURER, goods.bulk, "100", "KGM", "2031-06-30", now_ms())
         self._capture(
             "The manufacturer produces 100 kg of a substance.",
             self._event("bulk", made),
             MANUFACTURER,
         )
         more = events.shipping_of_amount(
-            MANUFACTURER, goods.bulk, "150", "KGM", WHOLESALER, _now_ms()
+            MANUFACTURER, goods.bulk, "150", "KGM", WHOLESALER, now_ms()
         )
         self._try(
             "The manufacturer cannot ship 150 kg of the substance.",
@@ -399,7 +400,7 @@ class _SupplyDemo:
             *("--as", MANUFACTURER + ADMINISTRATOR),
             outcome=lambda made: f"opened at height {made['height']}",
         )
-        late = events.dispensing(HOSPITAL, [goods.pack(2)], _now_ms())
+        late = events.dispensing(HOSPITAL, [goods.pack(2)], now_ms())
         self._try(
             "Starting with the next block, no pack from the lot can be dispensed.",
             "recalled", late, HOSPITAL, "supply.recalled",
@@ -490,7 +491,3 @@ class _SupplyDemo:
 
 def _count(found: list[Any]) -> str:
     return f"{len(found)} event{'s' if len(found) > 1 else ''}"
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -21,11 +21,10 @@ from client.supply_text import format_expiry
 from client.wallets.wallet import recipient
 from client.writing import organization_recipient
 from ledger.schema.goods import LotAmend, PartyRegister, ProductRegister, RegisterAssign
+from ledger.schema.policies import DAY_MS, HOUR_MS
 from ledger.schema.supply_fields import AmendmentReason, ProductCode, ProductName
 from node.operator.errors import InvalidArgument
 
-HOUR_MS: Final = 3_600_000
-DAY_MS: Final = 24 * HOUR_MS
 MILLI: Final = 1_000
 GLN_DIGITS: Final = 13
 _UNITS_MS: Final = {"excursion_ms_max": HOUR_MS, "gap_ms_max": HOUR_MS, "shelf_life_ms": DAY_MS}
