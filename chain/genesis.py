@@ -224,7 +224,7 @@ def prefixes_overlap(prefixes: Iterable[str]) -> bool:
 
 
 def check_parameters(parameters: Parameters) -> None:
-    """Raises `InvalidMessage` naming a parameter whose value could halt the chain."""
+    """Raises `InvalidMessage` naming a parameter that is outside its allowed range."""
     for name, (lowest, highest, _) in PARAMETER_RANGES.items():
         value = getattr(parameters, name)
         if name in _AT_LEAST and value < getattr(parameters, _AT_LEAST[name]):

@@ -68,7 +68,7 @@ class Checkpoint(Record, frozen=True):
     """A block that is known to be on the chain, with all validator set changes before it.
 
     Call `verify` once before you use a checkpoint. The `check` methods raise `InvalidMessage`
-    (`checkpoint.contradicted`).
+    (`checkpoint.*`).
     """
 
     genesis_hash: Hash

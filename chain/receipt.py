@@ -41,8 +41,8 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_M
 class Verified(Record, frozen=True):
     """The facts that a valid receipt proves.
 
-    `replaced` is true if the validator set changed between the receipt's block and the verifier's
-    checkpoint. It is None if there is no checkpoint at or after the block.
+    `signatures` and `validators` are counts. `replaced` says whether the validator set changed
+    between the block and the verifier's checkpoint. It is None if no checkpoint reaches the block.
     """
 
     transaction_id: Hash

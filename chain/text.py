@@ -23,8 +23,8 @@ _FORBIDDEN: Final = re.compile(
 
 
 def check_text(text: str, field: str) -> None:
-    """Raises `InvalidMessage` if `text` has invisible or direction-changing characters, has leading
-    or trailing spaces, or is not in Unicode Normalization Form C (NFC)."""
+    """Raises `InvalidMessage` if `text` has invisible, direction-changing or private-use
+    characters, has non-ASCII, leading or trailing spaces, or is not normalized (Unicode NFC)."""
     if _FORBIDDEN.search(text) or text != text.strip(" ") or not _is_composed(text):
         raise InvalidMessage("text.unclear", field, "expected trimmed, visible text (Unicode NFC)")
 

@@ -74,7 +74,7 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     @click.option(
         "--checkpoint",
         type=EXISTING_FILE,
-        help="A file from `medlock chain checkpoint` (default: the one in --dir, if any).",
+        help="A file from `medlock chain checkpoint` (without --genesis, default: from --dir).",
     )
     @functools.wraps(command)
     def wrapped(

@@ -172,7 +172,7 @@ def connection_options(
 def resolve(options: ConnectionOptions) -> Endpoint:
     """Finds the node and unlocks the wallet that `options` select.
 
-    In a test network, the defaults are the first node and its service wallet.
+    In a test network, the default node is that of the wallet's organization, or else the first.
     """
     testnet = find_testnet(options)
     directory = _node_directory(options, testnet)
@@ -313,7 +313,6 @@ def _is_demo(path: Path, testnet: Testnet) -> bool:
 
 
 def _named_directory(options: ConnectionOptions, testnet: Testnet | None) -> Directory | None:
-    """Returns the node directory specified by `--node` or `--dir`, if any."""
     if options.node is not None:
         if testnet is None:
             raise NoTestnet(f"--node {options.node} requires a test network")

@@ -163,7 +163,7 @@ def discard_buffer(stream: TextIO) -> None:
 
 
 class Bar:
-    """A progress bar on stderr that appears once the work has taken two seconds.
+    """A progress bar on stderr that appears at the first update after two seconds of work.
 
     Prints nothing if stderr is not a terminal.
     """

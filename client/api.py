@@ -132,7 +132,7 @@ class Client:
             following: Any = page.next
             if following is None:
                 return
-            # Without this check, a faulty node could keep the caller in the loop forever.
+            # Without this check, a faulty node could repeat the same pages forever.
             if previous is not None and (
                 type(previous) is not type(following) or following <= previous
             ):
@@ -238,6 +238,7 @@ class Client:
         """Returns the current members, together with the node's latest block as a new checkpoint.
 
         Raises `NotVerified` unless that block follows from `genesis` and the `known` checkpoint.
+        The members are not verified, so the caller has to trust the node for them.
         """
         tip = await self.state(VALIDATOR_SET.key(), genesis, known)
         recoveries = () if known is None else known.recoveries
@@ -338,7 +339,7 @@ class Client:
         self, from_height: int | None = None, organization: str | None = None
     ) -> SupplyAlerts:
         """Returns an organization's open supply chain alerts (by default the caller's), and all
-        members' rejected supply chain transactions since block `from_height`."""
+        members' rejected supply chain transactions since `from_height` (default: recent blocks)."""
         if from_height is None:
             from_height = max(1, (await self.get(endpoints.TIME)).height - ALERT_BLOCKS + 1)
         found = self.pages(
@@ -383,7 +384,7 @@ class Client:
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
         """Handles an `error` from submitting the transaction `raw`. Returns the transaction's
-        result if an earlier attempt to submit it succeeded, and otherwise raises `error`."""
+        result if an earlier attempt got it committed, and otherwise raises `error`."""
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

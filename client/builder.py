@@ -171,8 +171,8 @@ class TransactionBuilder:
     _left_out: dict[bytes, None] = field(default_factory=dict)
 
     def add(self, action: Action) -> None:
-        """Adds a ready-made action to the transaction. The action must need no encrypted attachment
-        and no co-signature."""
+        """Adds a ready-made action to the transaction. Any note or co-signature that it needs must
+        be added separately."""
         self._actions.append(action)
 
     @property
@@ -195,7 +195,7 @@ class TransactionBuilder:
         self, proposal: bytes, side: Side, readiness: tuple[SignedReadiness, ...] = ()
     ) -> None:
         """Votes for or against (`side`) a proposal on behalf of the sender's organization. The
-        deciding vote on a change of validators must include the required `readiness` statements."""
+        deciding vote on a change of validators or rules must include `readiness` statements."""
         self.add(ProposalVote(proposal, side, readiness))
 
     def note(self, text: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:

@@ -16,7 +16,7 @@ _BUNDLE_TYPES: Final = ("transaction", "collection")
 
 def read_entries(raw: bytes) -> list[tuple[dict[str, Value], dict[str, Value]]]:
     """Parses a FHIR JSON file and returns an (entry, resource) pair for each Bundle entry. A file
-    with a single resource counts as one entry.
+    with a single resource or a document Bundle counts as one entry.
 
     An entry without a `request` gets one that creates its resource, so that the entries form a
     FHIR transaction. Raises `InvalidMessage` (`json.*`, `bundle.*`) with a position.

@@ -66,7 +66,7 @@ async def propose_command(session: Session, change: ParametersChange) -> None:
     """Propose new parameter values. Requires an administrator of any member.
 
     The values apply from the block after the deciding vote. Pending transactions that exceed the
-    new limits are then rejected.
+    new limits are then dropped.
     """
     current = await session.api.parameters()
     try:

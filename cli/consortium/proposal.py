@@ -133,7 +133,7 @@ _ask_option = click.option(
     multiple=True,
     help=(
         "Fetch a readiness statement from the node at URL. Repeatable. Default, without "
-        "--readiness: all nodes of the test network, or the node that receives the vote."
+        "--readiness: the node that receives the vote or, in a test network, every node needed."
     ),
 )
 

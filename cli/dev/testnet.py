@@ -176,7 +176,7 @@ def link(wallet: str, path: Path) -> None:
 )
 @json_option
 def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
-    """Print the end of a node's log, and its console output if it failed."""
+    """Print the end of a node's log and of its console output."""
     directory = load_testnet(path).directory(name)
     log = directory.log_path / "node.log"
     lines = log.read_text("utf-8").splitlines()[-count:] if log.exists() else []

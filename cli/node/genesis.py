@@ -25,13 +25,13 @@ genesis = click.Group("genesis")
 @output_option
 @click.option("--chain-id", default="medlock", show_default=True, help="The name of the network.")
 @click.option(
-    "--first-proposer", help="The primary for the first block (default: the first member by ID)."
+    "--first-proposer", help="The primary for the first block (default: the first validator by ID)."
 )
 @click.option(
     "--parameter",
     "parameters",
     multiple=True,
-    help="Set a consensus parameter, as KEY=NUMBER. Repeatable.",
+    help="Set a consortium parameter, as KEY=NUMBER. Repeatable.",
 )
 @click.option(
     "--records",
@@ -83,7 +83,7 @@ def create(
 def show(file: Path | None, directory: Path | None) -> None:
     """Show a network's fingerprint, founders and initial parameters.
 
-    With --dir, also checks that the genesis file has your member card unchanged. Votes do not
+    With --dir, also checks that your card is unchanged, if the file lists your member. Votes do not
     change the file, so see `medlock consortium organization list` and `medlock consortium
     parameters show` for the current state.
     """

@@ -264,7 +264,7 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """Publishes a node's keys and addresses on the chain. `own` is that node's API address."""
+    """Publishes a node's keys and addresses on the chain. `own` connects to that node's API."""
 
     directory: Directory
     config: NodeConfig

@@ -118,7 +118,6 @@ def reload(path: Path) -> None:
 
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """Returns uvloop's event loop class, or None if uvloop is not installed."""
     try:
         import uvloop  # noqa: PLC0415 - optional
     except ImportError:

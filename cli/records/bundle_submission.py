@@ -155,7 +155,7 @@ async def put_bundle(
 
 async def transaction_of(api: Client, record: bytes) -> dict[str, Any]:
     """Returns the ID and height of the transaction that last wrote `record`. Both are None if the
-    record does not exist, or if the caller may not look it up."""
+    record does not exist, if the caller may not look it up, or if the request fails."""
     with suppress(ApiError):
         transaction = (await api.get(endpoints.RECORD, record)).entry.transaction
         height = (await api.transaction(transaction)).height

@@ -1,4 +1,4 @@
-"""Reads and decrypts records, logging each access on the chain unless the patient is the reader.
+"""Reads and decrypts records, logging on the chain each read of another person's record.
 
 The access is authorized, then committed, and only then is the record decrypted. The author's node
 grants the key to the reader's organization once the access is committed. Clinicians' wallets do not

@@ -33,8 +33,8 @@ async def add_documents(session: Session, trace: dict[str, Any]) -> None:
 
 async def latest_location(session: Session, item: str) -> str | None:
     """Returns the last business location (`bizLocation`) that the wallet's organization recorded
-    for `item` or its containers. Returns None if its recent events give no location, or if it has
-    shipped the item since."""
+    for `item` or its containers. Returns None if its recent events give no location, if it has
+    shipped the item since, or if the item's history is too long to fetch."""
     steps, after = list[dict[str, Any]](), 0
     for _ in range(_PAGES_MAX):
         trace = to_document(await session.api.get(endpoints.TRACE, item, after=after))["trace"]

@@ -37,7 +37,7 @@ def scanned(text: str, name: str) -> Scanned:
         field = f" {error.field}" if error.field else ""
         raise InvalidArgument(
             f"invalid {name}{field}: {error.code}: {error.cause}",
-            why="the ledger does not use this kind of identifier",
+            why="the identifier is mistyped, or of a kind that the ledger does not use",
             fix=(
                 "pass the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
                 "Link, or its path: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC"

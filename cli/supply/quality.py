@@ -100,7 +100,8 @@ async def open_command(
 ) -> None:
     """Recall lots or whole products, as their manufacturer or a regulator.
 
-    The recall can include lots made from these goods by any member.
+    The recall can include lots made from these goods by any member. If their manufacturer is not a
+    member, you can recall the goods that you took in from outside.
     """
     scope = tuple(sorted(set(scope)))
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
@@ -366,8 +367,8 @@ def suspect() -> None:
 async def report(session: Session, item: Scanned, reason: SuspectReason, note: str | None) -> None:
     """Report a suspect pack, whether or not it is on the ledger.
 
-    The pack is blocked if you are its custodian or manufacturer. Identify goods without serial
-    numbers by their lot.
+    The pack is blocked if you are its custodian, receiver or manufacturer, or a regulator. Identify
+    goods without serial numbers by their lot.
     """
     builder, reported = session.builder(), os.urandom(RANDOM_BYTES)
     sealed = await seal_note(session, builder, note)

@@ -87,9 +87,9 @@ def new_category_key(name: CategoryName, random: Random) -> CategoryKey:
 def seal_to_each(
     secret: bytes, recipients: Sequence[Recipient], info: Callable[[bytes], bytes]
 ) -> tuple[tuple[SealedKey, ...], tuple[bytes, ...]]:
-    """Seals `secret` to each recipient. Returns the sealed keys and the skipped recipients' IDs.
+    """Seals `secret` to each recipient. Returns the sealed keys, and the IDs of the recipients
+    whose key is unusable. Those are skipped, so that one bad key cannot block everyone else.
 
-    Recipients with an unusable key are skipped, so that one bad key cannot block everyone else.
     `info` returns the HPKE context for a recipient ID. Raises `InvalidMessage` if no key is usable.
     """
     seals: list[SealedKey] = []

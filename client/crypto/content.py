@@ -108,7 +108,7 @@ def content_id_of(key: CategoryKey, chain_id: str, record: bytes, version: int) 
 
 def padded_size(size: int) -> int:
     """Returns the size to which content of `size` bytes is padded to hide its exact length. The
-    padding scheme, Padmé, leaks O(log log size) bits and adds at most 12%."""
+    padding scheme, Padmé, leaks O(log log size) bits and adds at most 12% above 256 bytes."""
     size = max(size, PADDED_BYTES_MIN)
     exponent = size.bit_length() - 1
     mask = (1 << (exponent - exponent.bit_length())) - 1
@@ -209,7 +209,7 @@ def open_content(
 def reference_of(attachment: bytes, content_id: ContentId, key: CategoryKey) -> bytes:
     """Returns the keyed hash by which ledger entries cite the record version in `attachment`.
 
-    Raises `Tampered` if the attachment does not match `content_id` and the category `key`.
+    Raises `Tampered` if its header does not match `content_id` and the category `key`.
     """
     if len(attachment) < HEADER_BYTES:
         raise _tampered("content.cut", "the attachment is truncated")
