@@ -82,7 +82,8 @@ def test_scenario_can_use_real_signatures(
 ) -> None:
     monkeypatch.delattr(KeyedHashes, "crypto_sign")
     scenario = tmp_path / "idle.toml"
-    scenario.write_text('title = "Idle"\nnodes = 4\nseconds = 1\n', encoding="utf-8")
+    text = 'title = "Idle"\nnodes = 4\nseconds = 1\n[expect]\nlive = true\n'
+    scenario.write_text(text, encoding="utf-8")
     outcome = simulate(mode, "1", str(scenario), "--real-signatures", "--jobs", "1")
     assert outcome.code == 0, outcome
 
