@@ -221,7 +221,9 @@ class PatientRepairs:
         """
         records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
         named = set(chosen)
-        records.sort(key=lambda each: each.id not in named)
+        # Patient records come next, because the other records are assigned by referring to them.
+        patients = dict(await self._backend.in_thread(lambda: self._vault.patients_of(patient)))
+        records.sort(key=lambda each: (each.id not in named, each.id not in patients))
         records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
         if not named <= {each.id for each in records}:
             raise Rejected("record.unknown", "records")

@@ -83,10 +83,8 @@ async def test_separation_lists_the_records_that_it_does_not_examine(
     assert reply.status == 200, reply.body
     assert son in reply.document["moved"]
     assert observations["son"] in reply.document["moved"] + reply.document["unclear"]
-    unclear = set(sorted([father, *observations.values()])[limit - 1 :])
-    if father in unclear:  # Without his Patient, his observation cannot be attributed.
-        unclear.add(observations["father"])
-    assert sorted(reply.document["unclear"]) == sorted(unclear)
+    in_order = [son, father, *sorted(observations.values())]
+    assert sorted(reply.document["unclear"]) == sorted(in_order[limit:])
 
 
 async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> None:
