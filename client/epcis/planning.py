@@ -250,6 +250,7 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
     def listed(*names: str) -> list[Value]:
         return [each for name in names for each in cast("list[Value]", raw.get(name, []))]
 
+    parent = [raw["parentID"]] if parsed.parent else []
     own = "disposition" if is_adverse(parsed) else "sensorElementList"
     kept = ("eventTime", "eventTimeZoneOffset", "readPoint", "bizLocation", own)
     holding: dict[str, Value] = {
@@ -259,8 +260,9 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
         "type": "ObjectEvent",
         "action": "OBSERVE",
         "bizStep": "holding" if is_adverse(parsed) else "inspecting",
-        "epcList": listed("epcList", "childEPCs") + ([raw["parentID"]] if parsed.parent else []),
-        "quantityList": listed("quantityList", "childQuantityList"),
+        # A rejected transformation has made no outputs, so the ledger still has only its inputs.
+        "epcList": listed("epcList", "childEPCs", "inputEPCList") + parent,
+        "quantityList": listed("quantityList", "childQuantityList", "inputQuantityList"),
     }
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from ledger.schema.goods import EVENT_COUNT, ProductRegister
+from ledger.schema.goods import EVENT_COUNT, HOLDING, ProductRegister
+from ledger.schema.supply_fields import Amount
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
@@ -182,6 +183,25 @@ async def test_a_rejected_report_still_holds_the_members_packs(market: Market) -
     assert (count(market), market.item(PACKS[4]).holds) == (before + len(reports), 0)
     evidence = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
     assert "rejected.counterfeit" in evidence.body.decode()
+
+
+async def test_a_rejected_transformation_still_holds_its_damaged_inputs(market: Market) -> None:
+    await deliver(market)
+    event = {
+        "type": "TransformationEvent",
+        "eventTime": "2023-11-14T22:13:21Z",
+        "eventTimeZoneOffset": "+00:00",
+        "disposition": "damaged",
+        "inputEPCList": [names.link(PACKS[0]), names.link(PACK)],
+        "inputQuantityList": quantity(OTHER_LOT, 5)["quantityList"],
+        "outputEPCList": ["urn:own:mixture"],
+    }
+    found = problem(await market.b.post("/events", document(event)))
+    assert (found["code"], found.get("recorded")) == ("supply.unknown_item", True)
+    assert market.item(PACKS[0]).holds
+    holding = HOLDING.get(decoded(market.harness.solo.store.state), OTHER_LOT, "hospital-b")
+    assert holding is not None
+    assert holding.held == Amount(5, 0, "")
 
 
 async def test_a_warm_or_misdated_report_still_holds_the_members_packs(market: Market) -> None:
