@@ -248,7 +248,8 @@ def _effects_of(
         details = _subject_and_goods(action, state)
         if details is not None:
             yield _Details(str(action.__struct_config__.tag), *details)
-        elif isinstance(action, SupplyCapture):
+        elif isinstance(action, SupplyCapture) and action.binding and not action.declares_error:
+            # A recording or an error declaration can have the same key as a binding event.
             things = excursions_of_event(state, action.event, organization)
             if things:
                 yield _Details("excursion", None, things)

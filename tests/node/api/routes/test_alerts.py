@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import Result
 from ledger.actions import Action
@@ -118,6 +119,9 @@ def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
     assert result.ok
     assert alerts == [goods("excursion", "manufacturer-logger", CASE)]
     assert person("manufacturer-logger") == alerts[0].sender
+    for copy in (replace(event, binding=False), replace(event, declaration=bytes(32))):
+        result, alerts = result_and_alerts(chain, "manufacturer-service", copy)
+        assert (result.code, alerts) == ("ok", [])
 
 
 def test_second_commissioning_alerts_to_a_counterfeit(chain: SupplyHarness) -> None:
