@@ -1,11 +1,13 @@
 """Reconstructs what a shipment contained when it was shipped, at every level of packing.
 
 A container's entry has only totals, so its contents come from the packing events in its history.
-An amount without serial numbers that an implied step unpacked is therefore still listed in it.
+No event says how much an implied step unpacked of goods without serial numbers, so their amounts
+come from the container's entry for as long as it is certain to be unchanged since the shipping.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from ledger.schema.goods import (
     CONTAINER,
@@ -29,6 +31,8 @@ from ledger.supply.queries.trace import (
     numbers_between,
     stays_packed,
 )
+
+_KEEPS_AMOUNTS: Final = ("receive", "accept", "observe")
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -96,12 +100,26 @@ class Manifest:
             for each in action.quantities:
                 key, sign = (each.item_class, each.amount.unit), 1 if effect == "pack" else -1
                 counts[key] = counts.get(key, 0) + sign * millionths(each.amount)
+        entry = CONTAINER.get(self._state, container)
+        if entry is not None and self._is_unchanged(container):
+            counts = {
+                (each.item_class, each.amount.unit): millionths(each.amount)
+                for each in entry.loose
+                if each.amount is not None
+            }
         amounts = (
             ClassQuantity(lot, amount)
             for (lot, unit), count in sorted(counts.items())
             if count > 0 and (amount := amount_of(count, unit))
         )
         return Load(container, tuple(sorted(items)), tuple(amounts), tuple(events))
+
+    def _is_unchanged(self, container: str) -> bool:
+        """Returns whether `container` has only been received or observed since the shipping."""
+        history = self._history(container)
+        first, last = self._shipping + 1, history.events[-1]
+        later = map(self.event, numbers_between(self._state, container, history, first, last))
+        return all(rule_of(each).effect in _KEEPS_AMOUNTS for each in later if each.binding)
 
     def _is_in(self, item: str, container: str) -> bool:
         """Returns whether `item` was still packed in `container` at the time of shipping."""

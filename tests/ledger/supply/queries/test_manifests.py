@@ -4,9 +4,10 @@ import pytest
 
 from chain.block import Result
 from ledger.schema.goods import SupplyCapture
+from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.queries import items
-from ledger.supply.queries.manifests import Manifest
-from tests.ledger.supply.harness import SupplyHarness, pack
+from ledger.supply.queries.manifests import Load, Manifest
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import CASE
 
 ONE, TWO = pack("1"), pack("2")
@@ -26,9 +27,12 @@ class Shipper(SupplyHarness):
         self.actions[entry.transaction] = event
         return result
 
-    def shipped(self, number: int) -> dict[str, tuple[str, ...]]:
+    def loads(self, number: int) -> list[Load]:
         manifest = Manifest(self.state, lambda transaction, _: self.actions[transaction], number)
-        return {each.container: each.items for each in manifest.loads()}
+        return list(manifest.loads())
+
+    def shipped(self, number: int) -> dict[str, tuple[str, ...]]:
+        return {each.container: each.items for each in self.loads(number)}
 
 
 @pytest.fixture
@@ -57,3 +61,25 @@ def test_omits_the_exported_contents_of_a_case_that_came_back_without_them(chain
     chain.commission("pharmacy", ONE, vouched=True)
     assert chain.shipped(6) == {"": (CASE,), CASE: (ONE,)}
     assert chain.shipped(3) == {"": (CASE,), CASE: (ONE, TWO)}
+
+
+def test_omits_an_amount_that_was_taken_without_an_unpacking_event(chain: Shipper) -> None:
+    def units(count: int) -> tuple[ClassQuantity, ...]:
+        return quantities((lot("L2"), count, 0, ""))
+
+    chain.commission("manufacturer", lot=None, quantities=units(101))
+    chain.pack("manufacturer", CASE, quantities=units(101))
+    chain.ship("manufacturer", "pharmacy", quantities=units(32))
+    chain.ship("manufacturer", "wholesaler", CASE)
+    assert chain.loads(6)[1].amounts == units(69)
+    chain.receive("wholesaler", CASE)
+    assert chain.loads(6)[1].amounts == units(69)
+
+
+def test_lists_an_amount_that_was_taken_after_the_shipping(chain: Shipper) -> None:
+    units = quantities((lot("L2"), 7, 0, ""))
+    chain.commission("manufacturer", lot=None, quantities=units)
+    chain.pack("manufacturer", CASE, quantities=units)
+    chain.ship("manufacturer", "wholesaler", CASE)
+    chain.ship("wholesaler", "pharmacy", quantities=units)
+    assert chain.loads(5)[1].amounts == units
