@@ -73,7 +73,7 @@ async def difference(
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
         document = open_document(attachment, entry, key, chain_id)
-    except (NotARecipient, Tampered) as error:
+    except (NotARecipient, Tampered, InvalidMessage) as error:
         return f"this wallet cannot decrypt the event on the chain to compare it ({error.code})"
     except ApiError as error:
         if error.status not in _GONE:

@@ -46,7 +46,7 @@ from client.epcis.planning import (
     recordings,
     transactions,
 )
-from client.errors import ApiError, NotARecipient
+from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import (
     EVENTS_MAX,
     NO_CONTENT,
@@ -518,7 +518,7 @@ class EventKeys:
             if current is not None:
                 for epoch in range(current.epoch):
                     earlier = msgspec.structs.replace(current, epoch=epoch)
-                    with contextlib.suppress(NotARecipient):
+                    with contextlib.suppress(NotARecipient, Tampered, InvalidMessage):
                         await self.reader.category_key(earlier)
             self._looked.add(category)
         wallet = self.reader.wallet

@@ -7,9 +7,12 @@ from typing import Any
 
 import pytest
 
+from client.crypto.category import CategoryKey, CategoryName
 from client.epcis.document import parse_document
+from client.errors import Tampered
 from client.files import read_bounded
 from client.intent import IntentFile
+from client.reading import RecordReader
 from client.wallets.wallet import load_wallet
 from ledger.codes import REJECTIONS
 from testnet.goods import events, names
@@ -298,7 +301,9 @@ def test_each_error_is_listed_with_its_position(cli: SupplyCommands) -> None:
     assert len(faults) == 3, "one per line; the action also conflicts with ilmd"
 
 
-def test_capture_works_after_a_member_rotates_its_key(cli: SupplyCommands) -> None:
+def test_capture_works_after_a_member_rotates_its_key(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (pack,) = cli.commission()
     sent = {
         **events.shipping("manufacturer", [pack], "wholesaler", AT_MS),
@@ -312,6 +317,16 @@ def test_capture_works_after_a_member_rotates_its_key(cli: SupplyCommands) -> No
     wrong = {**sent, "errorDeclaration": {"declarationTime": "2023-11-14T22:13:20Z"}}
     assert cli.capture("manufacturer", wrong, more=parties)["events"][0]["captured"]
     assert cli.capture("manufacturer", sent, more=parties)["transaction"] is None
+    intact = RecordReader.category_key
+
+    async def corrupt_first_epoch(reader: RecordReader, name: CategoryName) -> CategoryKey:
+        if name.epoch == 0:
+            raise Tampered("sealing.does_not_open", "injected", "none")
+        return await intact(reader, name)
+
+    another = events.shipping("manufacturer", cli.commission(), "wholesaler", AT_MS)
+    monkeypatch.setattr(RecordReader, "category_key", corrupt_first_epoch)
+    assert cli.capture("manufacturer", another, more=parties)["events"][0]["captured"]
 
 
 def test_captures_xml_and_names_the_line_of_an_error(cli: SupplyCommands) -> None:
