@@ -2,9 +2,9 @@
 
 A device's readings apply to the item that it is attached to and all of its contents. The item's
 *exposure* is its total time outside the strictest temperature range of the products in it. Each
-period counts once, however many devices report it, and `ledger.supply.custody` adds it to the
-contents. An item goes on quality hold when its exposure or a gap between readings exceeds a
-product's limit (invariant 12 of docs/ledger.md).
+of the latest `OUTSIDE_MAX` periods counts once, however many devices report it, and
+`ledger.supply.custody` adds it to the contents. An item goes on quality hold when its exposure or a
+gap between readings exceeds a product's limit (invariant 12 of docs/ledger.md).
 """
 
 from typing import NamedTuple
