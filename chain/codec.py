@@ -56,8 +56,15 @@ class Codec(Generic[T]):
         self.open_ended = open_ended
 
     def encode(self, value: T) -> bytes:
-        """Returns the canonical encoding of `value`. Does not check the codec's size limit."""
+        """Returns the canonical encoding of `value`. Does not check any limit."""
         return _VERSION_BYTE + _ENCODE(value)
+
+    def encode_checked(self, value: T) -> bytes:
+        """Returns the canonical encoding of `value`. Raises `InvalidMessage` if `decode` would
+        reject it. Use it to store user input, which must be readable again after a restart."""
+        raw = self.encode(value)
+        self.decode(raw)
+        return raw
 
     def decode(self, raw: bytes) -> T:
         """Returns the decoded value. Raises `InvalidMessage` (`codec.*`) naming the bad field."""

@@ -136,7 +136,8 @@ class JobStore:
 
     def add(self, job: Job) -> None:
         """Durably adds a new capture job. If this raises, the job is not kept, since nothing would
-        run it."""
+        run it. Raises `InvalidMessage` if the job could not be loaded again."""
+        JOB.encode_checked(job)
 
         def remove() -> None:
             with self._database.writing() as rows:

@@ -66,7 +66,7 @@ class Queries:
         async with self._changing:
             self._check_capacity(query)
             await self._submitter.backend.in_thread(
-                lambda: self._storage.add(name.encode(), NAMED_QUERY.encode(query))
+                lambda: self._storage.add(name.encode(), NAMED_QUERY.encode_checked(query))
             )
             self._queries[name] = query
         return query

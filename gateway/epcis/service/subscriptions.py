@@ -156,7 +156,7 @@ class Subscriptions:
             # Earlier events are searched only if the client requests them.
             if "initialRecordTime" not in document:
                 subscription = await self._after(subscription, self._indexer.progress.settled)
-            raw = SUBSCRIPTION.encode(subscription)
+            raw = SUBSCRIPTION.encode_checked(subscription)
             await self._backend.in_thread(lambda: self._storage.add(subscription.id, raw))
             self._subscriptions[subscription.id] = subscription
         self._queue.put_nowait(subscription.id)

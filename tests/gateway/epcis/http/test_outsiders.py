@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from client.epcis.document import parse_document
+from gateway.epcis.service.jobs import JOB
 from ledger.schema.goods import EVENT_COUNT, ProductRegister
 from ledger.schema.record import RECORD
 from ledger.state import decoded
@@ -91,6 +93,16 @@ async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market
     assert len(events_in(await market.b.get("/events?EQ_bizStep=shipping"))) == 1
     assert events_in(await market.third.get("/events?EQ_bizStep=shipping")) == []
     assert outsiders.SUPPLIER not in json.dumps(events_in(await market.third.get("/events")))
+
+
+async def test_a_job_that_could_not_be_loaded_again_is_rejected(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each event repeats the names of its products, so a job can be far larger than its file."""
+    monkeypatch.setattr(JOB, "bytes_max", 1_000)
+    reply = await market.b.post("/capture", supplier_file(outsiders.made(PACKS)), headers=INTAKE)
+    assert (reply.status, reply.document["code"]) == (413, "codec.too_large")
+    assert (await market.b.get("/capture")).document == []
 
 
 async def test_queries_and_shipment_files_mark_a_vouched_commissioning(market: Market) -> None:
