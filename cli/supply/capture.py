@@ -61,10 +61,11 @@ from client.event_capture import (
 from client.files import read_bounded
 from client.intent import IntentFile, capture_intent
 from client.reading import RecordReader
+from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet, load_wallet
 from client.writing import event_target
 from ledger.schema.goods import EventContent, SupplyCapture
-from ledger.schema.identity import OrganizationEntry
+from ledger.schema.identity import ORGANIZATION_KEY, OrganizationEntry
 from ledger.schema.supply_fields import Amount
 from node.operator.errors import InvalidArgument, MalformedFile, OperatorError, TransactionRejected
 
@@ -173,13 +174,16 @@ async def capture_file(
     Events that are already on the chain are skipped and reported with `captured` set to false.
     """
     wallet = endpoint.unlocked.wallet
-    events = _planned(raw, capture_options, wallet)
+    member = wallet.organization or ""
     done: dict[str, Any] = {"events": []}
     async with endpoint.connect() as (api, _):
+        keys = (ORGANIZATION_KEY.key(member, each.public.hash) for each in wallet.organization_keys)
+        entries = [await api.value(each, ORGANIZATION_KEY) for each in keys]
+        events = _planned(raw, capture_options, without_pending_organization_keys(wallet, entries))
         submitter = await BundleSubmitter.open(endpoint, api)
         parties = (await load_context(api, [each.parsed() for each in events])).parties
         with _file_errors():
-            events = addressed(events, wallet.organization or "", lambda _: parties)
+            events = addressed(events, member, lambda _: parties)
         for each in transactions(events):
             try:
                 step = await _commit(submitter, with_file(events, each))

@@ -150,8 +150,9 @@ def plan(
     """Prepares the `events` of an EPCIS document for capture. Drops duplicates, sorts the events
     into the order in which they take effect, and splits those with too many items.
 
-    `wallet` has the keys for patient tags. Raises `InvalidDocument` if different events have the
-    same ID, or `PlanTooLarge` if their total size exceeds the limit.
+    `wallet` has the keys for patient tags, the oldest last (`without_pending_organization_keys`).
+    Raises `InvalidDocument` if different events have the same ID, or `PlanTooLarge` if their total
+    size exceeds the limit.
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0

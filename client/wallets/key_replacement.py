@@ -9,6 +9,8 @@ Whether or not the transaction ever commits, the wallet has the valid keys. Each
 new keys, because earlier ones may have been copied. Old encryption keys are kept for decryption.
 """
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from chain.genesis import GenesisPrincipal
@@ -16,7 +18,7 @@ from chain.keys import EncryptionKey, SigningKey, Suite
 from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import WalletError
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
-from ledger.schema.identity import PrincipalEntry
+from ledger.schema.identity import OrganizationKeyEntry, PrincipalEntry
 
 
 def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
@@ -62,6 +64,17 @@ def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
     """Returns `wallet` with the organization key whose public key is `current` as the active
     one."""
     return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
+
+
+def without_pending_organization_keys(
+    wallet: Wallet, entries: Sequence[OrganizationKeyEntry | None]
+) -> Wallet:
+    """Returns `wallet` with only its registered organization keys, newest first, or unchanged if it
+    has none. `entries` has the ledger entry of each key, or None. Never save the result."""
+    pairs = zip(wallet.organization_keys, entries, strict=True)
+    numbered = {entry.number: key for key, entry in pairs if entry is not None}
+    keys = tuple(numbered[number] for number in sorted(numbered, reverse=True))
+    return replace(wallet, organization_keys=keys or wallet.organization_keys)
 
 
 def _with_new_key(keys: tuple[PrivateKey, ...], random: Random) -> tuple[PrivateKey, ...]:

@@ -33,6 +33,7 @@ from client.event_capture import (
     readers_category,
     readers_of,
 )
+from client.wallets.key_replacement import without_pending_organization_keys
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import EVENTS_MAX
 from gateway.epcis.service.product_keys import ProductKeys
@@ -41,6 +42,7 @@ from gateway.submitter import Submitter
 from ledger.ids import event_category
 from ledger.rules import weight_of
 from ledger.schema.goods import PRODUCT, EventContent, SupplyCapture
+from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX
 from ledger.state import StateReader, decoded
 from ledger.supply.queries.items import organization_at
@@ -70,10 +72,14 @@ class Composer:
             raise invalid(
                 (Fault("epcis.no_event", "/epcisBody/eventList", "expected at least one event"),)
             )
+        wallet, state = self._submitter.wallet, decoded(self._submitter.backend.store.state)
+        hashes = (each.public.hash for each in wallet.organization_keys)
+        entries = [ORGANIZATION_KEY.get(state, self._submitter.member, each) for each in hashes]
+        wallet = without_pending_organization_keys(wallet, entries)
         try:
-            planned = plan(events, options, self._submitter.wallet)
+            planned = plan(events, options, wallet)
             if options.intake:
-                planned = as_intake(planned, raw, document.products, self._submitter.wallet)
+                planned = as_intake(planned, raw, document.products, wallet)
             parties = partial(parties_of, self._submitter.backend.store.state)
             planned = addressed(planned, self._submitter.member, parties)
         except InvalidDocument as error:

@@ -1,11 +1,15 @@
 """Intake, export, returns and the customers of a recall on the command line."""
 
 import json
+from functools import partial
 
+from client.wallets.key_replacement import with_pending_organization_key
+from client.wallets.wallet import update_wallet
 from testnet.goods import events, names
 from tests.cli.supply_commands import SupplyCommands
 from tests.support import outsiders
 from tests.support.outsiders import AT_MS, CUSTOMER, FOREIGN, FOREIGN_LOT, ORDER, PALLET, STRANGER
+from tests.support.randomness import random_bytes
 
 
 def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyCommands) -> None:
@@ -14,7 +18,11 @@ def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyComman
     intake = ("supply", "capture", cli.file("supplier.json", text), "--intake", "--as")
     assert "intake.not_for_you" in cli.fails(*intake, "hospital-a")["cause"]
     assert "service" in cli.fails(*intake, "wholesaler-administrator")["cause"]
-    first, again = cli.ok(*intake, "wholesaler"), cli.ok(*intake, "wholesaler")
+    first = cli.ok(*intake, "wholesaler")
+    # An unfinished key rotation must not change the ID of the record.
+    rotating = partial(with_pending_organization_key, random=random_bytes)
+    update_wallet(cli.path / "wallets" / "wholesaler.wallet", b"secret", random_bytes, rotating)
+    again = cli.ok(*intake, "wholesaler")
     assert (first["record"], again["transaction"]) == (again["record"], None)
     assert cli.output("record", "get", first["record"], "--as", "wholesaler") == text
     done = cli.capture(

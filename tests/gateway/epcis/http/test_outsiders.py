@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from client.epcis.document import parse_document
 from gateway.epcis.service.jobs import JOB
 from ledger.schema.goods import EVENT_COUNT, ProductRegister
+from ledger.schema.identity import OrganizationRekey
 from ledger.schema.record import RECORD
 from ledger.state import decoded
 from ledger.supply.queries import items
@@ -93,6 +94,29 @@ async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market
     assert len(events_in(await market.b.get("/events?EQ_bizStep=shipping"))) == 1
     assert events_in(await market.third.get("/events?EQ_bizStep=shipping")) == []
     assert outsiders.SUPPLIER not in json.dumps(events_in(await market.third.get("/events")))
+
+
+async def test_resending_during_and_after_a_key_rotation_writes_nothing(market: Market) -> None:
+    file = supplier_file(outsiders.made(PACKS))
+    given = events.dispensing("hospital-b", [PACK], AT_MS)
+
+    async def send() -> tuple[int, int]:
+        assert (await take_in(market.b, file))["success"]
+        for patient in "PQ":  # The second recording needs a substitute ID.
+            headers = {"Medlock-Patient": patient}
+            reply = await market.b.post("/events", document(given), headers=headers)
+            assert problem(reply)["recorded"]
+        return written(market)
+
+    assert await send() == (3, 1)
+    record = (await take_in(market.b, file))["intakeRecord"]
+    keys = market.harness.b.gateway.service_keys
+    await keys.prepare_organization_key(bytes(16))
+    assert await send() == (3, 1)
+    new = await keys.prepare_organization_key(bytes(16))
+    await market.harness.submit(market.harness.b.staff["administrator"], OrganizationRekey(new, 0))
+    assert await send() == (3, 1)
+    assert (await take_in(market.b, file))["intakeRecord"] == record
 
 
 async def test_a_job_that_could_not_be_loaded_again_is_rejected(
