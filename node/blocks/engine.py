@@ -89,6 +89,9 @@ STATEMENT_PAUSE_S = 5.0
 not installed their recovery statement."""
 FLUSH_S = 1.0
 """How long the high-water marks for votes and blocks may stay unsynced."""
+TIMER_DELAY_S_MAX = 1.0
+"""How long queued inputs may delay a timer that is due. They go first because they may make the
+timeout unnecessary, but a peer that keeps the queue filled must not prevent a view change."""
 
 
 class PacketReceived(Value, frozen=True):
@@ -261,6 +264,8 @@ class Engine:
         """The future that the engine awaits while it has no input to process."""
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The engine's wake-up time and timer. It is never later than the replica's deadline."""
+        self._due_s = math.inf
+        """When the engine found that a timer was due, or infinity if none is."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
         self._flush_s = math.inf
         self._building: tuple[int, int] | None = None
@@ -340,14 +345,17 @@ class Engine:
     async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """Waits for the next input or the replica's deadline, and returns the resulting effects.
         Any background work is started in `tasks`."""
-        while (item := self._next_input()) is None:
+        while True:
             replica_deadline = self.replica.deadline
             assert replica_deadline is not None, "the replica has not started"
             deadline, now = min(replica_deadline, self._flush_s), self._clock.monotonic_s()
+            self._due_s = min(self._due_s, now) if deadline <= now else math.inf
+            if now < self._due_s + TIMER_DELAY_S_MAX and (item := self._next_input()) is not None:
+                return await self._step(item, tasks)
             if deadline <= now:
+                self._due_s = math.inf
                 return self.replica.on_timeout(now)
             await self._wait(deadline, now)
-        return await self._step(item, tasks)
 
     async def _wait(self, deadline: float, now: float) -> None:
         if self._timer is None or self._timer[0] > deadline:

@@ -1,5 +1,7 @@
 """The engine's handling of malformed, unverifiable and duplicate input, and of expired work."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -63,6 +65,25 @@ def test_largest_packets_fit_in_the_queue() -> None:
             one.node.engine.offer(PacketReceived("b", bytes(CONSENSUS_FRAME_BYTES_MAX), packet))
             assert one.node.engine.dropped_inputs == 0
             one.settle()
+
+
+def test_stream_of_packets_does_not_keep_the_timers_from_running(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The silent primary's next packet always arrives while the engine checks the previous one."""
+    with LoneValidator() as one:
+        status = Status(10, 0, "new", Certificate(9, 0, bytes(32), ()), (), 1)
+        raw = PACKET.encode(Packet(Signed("e", status, bytes(64)), None))
+
+        async def slow_check(*_: object) -> None:
+            await asyncio.sleep(0.1)
+            one.node.engine.receive("a", raw)
+
+        monkeypatch.setattr(one.node, "compare_history", slow_check)
+        one.node.engine.receive("a", raw)
+        one.simulation.advance(2 * one.node.active.timing.idle_s)
+        assert one.penalties == []
+        assert one.node.engine.replica.view == 1
 
 
 def test_duplicate_decided_block_is_committed_once_without_a_penalty() -> None:
