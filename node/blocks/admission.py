@@ -162,7 +162,7 @@ class Admission:
         outcome for each, in order.
 
         For transactions from a block, `block_ms` is the block's timestamp and replaces the local
-        clock.
+        clock. Wrong inline attachments are then ignored.
 
         `strict` is for API clients: every attachment must be present, and a transaction that the
         ledger would reject now is turned away, unless it suggests counterfeit or misused goods and
@@ -200,7 +200,14 @@ class Admission:
             limit = (
                 parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
             )
-            inline = _match_attachments(one.prepared.transaction.attachments, attachments, limit)
+            refs = one.prepared.transaction.attachments
+            try:
+                inline = _match_attachments(refs, attachments, limit)
+            except InvalidMessage:
+                if block_ms is None:
+                    raise
+                # They came from any peer, not with the block, so they cannot make it invalid.
+                inline = {}
             return self._validate(one.prepared, key, inline, state, strict=strict)
 
         return self._store_attachments(

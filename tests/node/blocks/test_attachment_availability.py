@@ -257,6 +257,21 @@ async def test_attachment_sent_twice_does_not_stand_in_for_another(tmp_path: Pat
         assert not one.node.has_work()
 
 
+@pytest.mark.parametrize("forged", [(b"other",), (bytes(200_000),) * 2], ids=["wrong", "too large"])
+async def test_false_attachments_from_a_peer_do_not_make_a_proposal_invalid(
+    tmp_path: Path, forged: tuple[bytes, ...]
+) -> None:
+    """The peer's copy of the transaction is still waiting for admission when the block arrives."""
+    async with cluster(tmp_path) as four:
+        raw, primary = four.sealed(SEALS), four.nodes["hospital-a"].node
+        primary.parts.attachments.put(DIGEST, SEALS)
+        executed = await proposal(primary, raw)
+        voter = four.nodes["hospital-b"].node
+        voter.gossip.offered("wholesaler", TransactionBatch((TransactionItem(raw, forged),)))
+        validated = await voter.validate(executed.block, fresh=True, certified=False)
+        assert validated.block_hash == executed.block_hash
+
+
 async def test_transaction_whose_attachment_cannot_be_stored_again_is_not_proposed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
