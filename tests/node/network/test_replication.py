@@ -6,9 +6,13 @@ from hashlib import sha256
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from chain.transaction import BODY, SIGNED, AttachmentRef
+from ledger.prepare import prepare
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
+from node.blocks.mempool import Entry
 from node.network import replication, sync
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
@@ -59,6 +63,19 @@ async def test_large_attachment_is_not_proposed_until_a_quorum_has_it(tmp_path: 
         assert place is not None
         await four.height(place.height, ("wholesaler",))
         assert store(four, "wholesaler").has(digest)
+
+
+async def test_understated_size_does_not_let_a_large_attachment_skip_replication(
+    tmp_path: Path,
+) -> None:
+    """The backups would have to download it within the view timeout."""
+    async with cluster(tmp_path) as four:
+        digest, node = sha256(LARGE).digest(), four.nodes["hospital-a"].node
+        store(four, "hospital-a").put(digest, LARGE)
+        honest = BODY.decode(SIGNED.decode(four.sealed(LARGE)).body)
+        raw = four.sign("hospital-a", replace(honest, attachments=(AttachmentRef(digest, 1),)))
+        key = four.administrators["hospital-a"].public
+        assert not node._is_replicated(Entry(prepare(raw, node.parameters), key, "hospital-a", 0.0))
 
 
 async def test_old_announcements_expire_unless_a_proposal_may_need_them(
