@@ -619,8 +619,8 @@ class Replication:
                 content = b"" if response is None else response.parts[0].content
         except AttachmentMismatch:
             self._penalize(member, peer, "attachment.mismatch")
-        except AttachmentErased:
-            return False  # A block erased it during the download.
+        except (AttachmentErased, QuotaExceeded):
+            return False  # A block erased it, or the quota filled up, during the download.
         finally:
             await workers.run(writer.close)
         return False

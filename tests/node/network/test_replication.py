@@ -14,6 +14,7 @@ from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Entry
 from node.network import replication, sync
+from node.network.source import PROBE_BYTES
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
 from storage.attachments import AttachmentStore, AttachmentWriter
@@ -286,6 +287,31 @@ async def test_attachment_that_is_erased_during_its_download_is_not_stored(
         assert (here.has(digest), list(here._files.incoming.iterdir())) == (False, [])
         await four.nodes["wholesaler"].backend.submit(four.transaction(), ())
         await four.height(1)
+
+
+async def test_quota_that_fills_up_during_a_download_does_not_stop_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A small attachment that arrives in chunks is checked against the quota again at the end."""
+    async with cluster(tmp_path) as four:
+        content, kept = LARGE[:20_000], store(four, "wholesaler")
+        digest, running = sha256(content).digest(), four.nodes["wholesaler"]
+        store(four, "hospital-a").put(digest, content)
+        write = AttachmentWriter.write
+
+        def fill_quota(writer: AttachmentWriter, chunk: bytes) -> None:
+            kept._pending.budget.total = len(content)
+            write(writer, chunk)
+
+        monkeypatch.setattr(AttachmentWriter, "write", fill_quota)
+        source = running.node.replication._peer("hospital-a")
+        source.bytes_max = PROBE_BYTES
+        running.node.replication.offered("hospital-a", AttachmentOffer(digest, len(content)))
+        await async_until(lambda: kept._pending.budget.total == len(content))
+        await async_until(lambda: not source.downloads)
+        assert not kept.has(digest)
+        backend = running.backend
+        assert await backend.committed(await backend.submit(four.transaction(), ()), 10)
 
 
 async def test_fetches_more_attachments_than_fit_in_memory_in_few_requests(
