@@ -44,8 +44,8 @@ STEP_HASHES_MAX: Final = 64
 STEP_ENTRIES_MAX: Final = 256
 """The most state entries that one `erasure.approve` action examines. Later actions do the rest."""
 VERSIONS_CHECKED_MAX: Final = 64
-"""The most versions of a record whose categories are checked for legal holds. A record with more
-versions cannot be erased while the patient has any legal hold."""
+"""The most versions of a record whose categories are read. For legal holds and proxies, a record
+with more versions counts as being in every category."""
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:
@@ -58,7 +58,8 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
             raise Rejected("record.unknown", "record")
         category = target.category
     named: Categories = () if category is None else (category,)
-    require_patient(request, patient, "erasure", named, "erasure")
+    affected = named if action.record is None else _categories_of(request.state, action.record)
+    require_patient(request, patient, "erasure", affected, "erasure")
     registered = check_registered(request.state, patient, "erasure")
     home = registered.organization
     # A category can contain any author's records, so provisional keys erase only single records.
@@ -119,16 +120,19 @@ def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
     patient, record = owner_of(erasure), entry.record
     if entry.status != "requested" or not is_held(state, patient, entry.category):
         return False
-    if record is None:
-        return True
+    categories = () if record is None else _categories_of(state, record)
+    return not categories or any(is_held(state, patient, each) for each in categories)
+
+
+def _categories_of(state: EntryReader, record: bytes) -> Categories:
+    """Returns the categories that erasing `record` affects. An empty result means all of them."""
     current = RECORD.get(state, record)
     assert current is not None, "the record of an erasure is missing from the state"
     if current.version > VERSIONS_CHECKED_MAX:
-        return True
-    # The erasure covers every version, and an amendment can move a record out of a held category.
+        return ()
+    # The erasure covers every version, and an amendment can move a record to another category.
     earlier = (RECORD_VERSION.get(state, record, each) for each in range(1, current.version))
-    categories = {it.content.category for it in (current, *earlier) if it and it.content}
-    return any(is_held(state, patient, each) for each in categories)
+    return tuple(it.content.category for it in (current, *earlier) if it and it.content)
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:

@@ -316,6 +316,25 @@ def test_retention_found_in_a_later_step_reopens_the_scope(
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
 
 
+@pytest.mark.parametrize(
+    ("categories", "later_versions", "code"),
+    [
+        ([GENERAL], 1, "proxy.beyond_scope"),
+        ([GENERAL], VERSIONS_CHECKED_MAX, "proxy.beyond_scope"),
+        ([GENERAL, IMAGING], VERSIONS_CHECKED_MAX - 1, "ok"),
+        ([], VERSIONS_CHECKED_MAX, "ok"),
+    ],
+)
+def test_proxy_needs_the_category_of_every_version_to_erase_a_record(
+    harness: Harness, categories: list[bytes], later_versions: int, code: str
+) -> None:
+    moves = (amendment(2 + each, SCAN, f"general {each}") for each in range(later_versions))
+    assert harness.submit("gateway-a", *moves) == OK
+    scope = appointment("carol", "erasure", categories=categories, new=True)
+    assert harness.submit("anna", scope, approvals=[("carol", key("carol"))]) == OK
+    assert harness.submit("carol", erasure(record=SCAN)).code == code
+
+
 def test_checks_who_requests_an_erasure(harness: Harness) -> None:
     assert harness.bars(erasure(), "doctor-a", "admin-a")
     assert harness.submit("guardian-a", erasure()).code == "patient.not_sender"
