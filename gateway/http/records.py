@@ -22,6 +22,7 @@ from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
+from ledger.access.patient_queries import care_plan_versions
 from ledger.ids import organization_owner
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.fields import Purpose, Reference
@@ -153,8 +154,11 @@ async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> b
     member = call.authenticated.member
 
     def is_response(state: StateReader) -> bool:
-        plans = CARE_PLAN.scan(state, patient)
-        return any((plan.organization, plan.note) == (member, digest) for _, plan in plans)
+        return any(
+            (each.organization, each.note) == (member, digest)
+            for plan, current in CARE_PLAN.scan(state, patient)
+            for each in care_plan_versions(state, plan, current.version)
+        )
 
     return await read_state(call, is_response) and await may_see(
         call, patient, author=organization_owner(member)

@@ -115,16 +115,15 @@ def _proposal(
             return None
         named, carried = document_reference(gateway, opened), citations(resource)
         # Do not stop early. A clinician chooses a plan's ID and can cite any hash, so they could
-        # hide the patient's response behind other proposals.
+        # hide the patient's response behind other proposals or revisions.
         for plan, current in CARE_PLAN.scan(state, patient):
             is_author = current.organization == opened.entry.organization
-            for version in range(current.version, 0, -1):
-                entry = patient_queries.care_plan(state, plan, version)
-                if entry and (
-                    entry.document == named or (is_author and entry.document.hex() in carried)
-                ):
-                    proposals.append((plan, entry))
-                    break
+            versions = patient_queries.care_plan_versions(state, plan, current.version)
+            proposals += [
+                (plan, entry)
+                for entry in reversed(versions)
+                if entry.document == named or (is_author and entry.document.hex() in carried)
+            ]
     return max(proposals, key=lambda each: each[1].answered_ms or 0, default=None)
 
 

@@ -7,7 +7,13 @@ import pytest
 from gateway.fhir.http.resources import document_reference
 from gateway.records.permissions import Requester
 from ledger.ids import new_case_id
-from ledger.schema.care import CarePlanPropose, CarePlanRespond, ErasureApprove, ErasureRequest
+from ledger.schema.care import (
+    CarePlanPropose,
+    CarePlanRespond,
+    CarePlanRevise,
+    ErasureApprove,
+    ErasureRequest,
+)
 from tests.gateway.http.harness import Harness, observation
 from tests.gateway.http.sample_resources import plan
 
@@ -65,7 +71,8 @@ async def test_later_label_keeps_the_response_but_other_changes_do_not(harness: 
 async def test_other_proposals_cannot_hide_the_patients_response(
     harness: Harness, others: int, *, same_document: bool
 ) -> None:
-    """A clinician chooses a proposal's ID, and can copy its document hash from the chain."""
+    """A clinician chooses a proposal's ID, and can copy its document hash from the chain to another
+    proposal or to a revision."""
     pseudonym, wallet = await harness.liz()
     clinician, url = harness.a.staff["clinician"], harness.a.runner.url
     record = (await harness.a.post("/CarePlan", plan(pseudonym))).document["id"]
@@ -86,6 +93,7 @@ async def test_other_proposals_cannot_hide_the_patients_response(
         ids = (new_case_id(pseudonym, first_byte + each.to_bytes(15)) for each in range(others))
         cited_hash = document if same_document else bytes(len(document))
         await harness.submit(clinician, *(CarePlanPropose(each, cited_hash) for each in ids))
+    await harness.submit(clinician, CarePlanRevise(case, 2, cited_hash))
     assert (await harness.a.get(f"/CarePlan/{record}")).document["extension"] == declined
     reason = await harness.a.get(f"{url}/v1/patients/{pseudonym.hex()}/notes/{note.hex()}")
     assert reason.document == {"text": "It makes me ill."}
