@@ -73,13 +73,21 @@ def scan_page(
     number of rows, each starting with its cursor.
 
     A filtered scan stops after `RECORDS_SCAN_MAX` rows. The page may then be short or empty, and
-    its cursor continues the scan.
+    its cursor continues the scan without naming a row that the caller may not be allowed to see.
     """
     scan_max = limit + 1 if keep is None else RECORDS_SCAN_MAX
     rows = query(scan_max)
     page = to_page(list(filter(keep, rows)), limit, lambda row: row[0].hex())
-    stopped_at = rows[-1][0].hex() if len(rows) == scan_max else None
-    return Page(page.items, page.next or stopped_at)
+    if page.next or len(rows) < scan_max:
+        return page
+    cursor = page.items[-1][0] if page.items else _between(rows[0][0], rows[-1][0])
+    return Page(page.items, cursor.hex())
+
+
+def _between(first: bytes, last: bytes) -> bytes:
+    """Returns `last` with zeros in place of the bytes that are not needed to sort after `first`."""
+    shared = max(size for size in range(len(last)) if first[:size] == last[:size])
+    return last[: shared + 1].ljust(len(last), b"\0")
 
 
 async def read_page(
