@@ -20,11 +20,11 @@ from gateway.fhir.http.search_results import (
     opened_for,
     read_page,
 )
-from gateway.fhir.model.identity import record_id
+from gateway.fhir.model.identity import record_id, to_record
 from gateway.fhir.model.names import PRINCIPAL
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
-from gateway.fhir.model.search.extract import referenced_records
+from gateway.fhir.model.references import references, relative
 from gateway.fhir.model.search.query import decode_pairs
 from gateway.fhir.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
 from gateway.records.reading import Opened
@@ -36,7 +36,7 @@ from ledger.state import decoded
 MATCHES_MAX: Final = 200
 """The most resources that one search adds to a summary section. A note says if some are omitted."""
 SUPPORTING_MAX: Final = 1_000
-"""The most referenced records that a summary examines for Medications, Devices and the like."""
+"""The most referenced Medications, Devices and the like that a summary includes."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 
@@ -133,13 +133,14 @@ def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[byt
 def _referenced(
     context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
 ) -> list[bytes]:
-    """Returns the IDs of the records that the summary's `entries` refer to, if they belong to an
-    organization or to one of the patient's pseudonyms, `persons`."""
+    """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
+    refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
     state = decoded(context.call.backend.store.state)
-    named = (it for each in entries.values() for it in referenced_records(resource_of(each)))
+    found = (relative(it) for each in entries.values() for _, it in references(resource_of(each)))
+    named = (to_record(each[1]) for each in found if each and each[0] in SHAREABLE_TYPES)
     return [
         each
-        for each in list(dict.fromkeys(map(bytes.fromhex, named)))[:SUPPORTING_MAX]
+        for each in list(dict.fromkeys(filter(None, named)))[:SUPPORTING_MAX]
         if owner_of(each) in persons or queries.organization_of_owner(state, owner_of(each))
     ]
 

@@ -204,3 +204,22 @@ async def test_names_a_drug_that_is_not_indexed_yet_or_says_that_it_cannot(
     narrow = await harness.b.get(path, scope="system/Patient.rs system/MedicationRequest.rs")
     assert b"Warfarin" not in narrow.body
     assert "(not available to the reader)" in texts(narrow)["Medications"]
+
+
+async def test_references_to_other_types_do_not_crowd_out_a_drug(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(operation, "SUPPORTING_MAX", 1)
+    liz, _ = await harness.liz()
+    result = (await harness.a.post("/Observation", observation(f"Patient/{liz.hex()}"))).document
+    public = {"tag": [{"system": CATEGORY, "code": "public"}]}
+    drug = {"resourceType": "Medication", "meta": public, "code": {"text": "Warfarin"}}
+    name = (await harness.a.post("/Medication", drug)).document["id"]
+    evidence = [{"detail": [{"reference": f"Observation/{result['id']}"}]}]
+    active = {"coding": [{"system": CLINICAL, "code": "active"}]}
+    problem = about(liz, "Condition", clinicalStatus=active, evidence=evidence)
+    order = about(liz, "MedicationRequest", status="active", intent="order")
+    order["medicationReference"] = {"reference": f"Medication/{name}"}
+    for each in (problem, order):
+        assert (await harness.a.post(f"/{each['resourceType']}", each)).status == 201
+    assert "Warfarin" in texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))["Medications"]
