@@ -9,9 +9,11 @@ from aiohttp import web
 from client.fhir_json import Number, Value, canonical
 from gateway.fhir.http.context import RequestContext, Resource, base_of, compressed, raw_response
 from gateway.fhir.http.inputs import Inputs
+from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.negotiation import accepts_gzip, check_format
 from gateway.fhir.http.reads import known_type
 from gateway.fhir.http.searches import search
+from gateway.fhir.index.conditions import leads_to
 from gateway.fhir.model.capability import capability_statement
 from gateway.fhir.model.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem
 from gateway.fhir.model.search.parameters import ID, LAST_UPDATED, TYPES, Parameter, parameters_of
@@ -50,6 +52,13 @@ def _statement(
         name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]
         for name, found in parameters.items()
     }
+    stored = sorted(SUPPORTED.keys() - LEDGER_TYPES)
+    links = [(name, it) for name in stored for it in parameters[name] if it.kind == "reference"]
+    reverse_includes = {
+        name: ["Provenance:target"]
+        + [f"{source}:{each.name}" for source, each in links if leads_to(each, name)]
+        for name in stored
+    }
     statement = capability_statement(
         parameters,
         base=base,
@@ -59,6 +68,7 @@ def _statement(
         cors=cors,
         date=STATEMENT_DATE,
         includes=includes,
+        reverse_includes=reverse_includes,
     )
     plain = canonical(statement)
     return plain, compressed(plain)

@@ -39,14 +39,17 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
     authorization_endpoint: str,
     cors: bool = False,
     includes: Mapping[str, Sequence[str]] | None = None,
+    reverse_includes: Mapping[str, Sequence[str]] | None = None,
 ) -> Resource:
     """Returns the CapabilityStatement for the gateway at URL `base`, running Medlock `version`.
 
-    `search` has each type's search parameters. `includes` has the values that `_include` accepts,
-    such as `Observation:subject`. `date` is when the statement last changed.
+    `search` has each type's search parameters. `includes` and `reverse_includes` have the values
+    that `_include` and `_revinclude` accept, such as `Observation:subject`. `date` is when the
+    statement last changed.
     """
+    forward, reverse = includes or {}, reverse_includes or {}
     resources: list[Value] = [
-        _resource(name, support, search.get(name, ()), (includes or {}).get(name, ()))
+        _resource(name, support, search.get(name, ()), forward.get(name, ()), reverse.get(name, ()))
         for name, support in sorted(SUPPORTED.items())
     ]
     return {
@@ -93,7 +96,11 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
 
 
 def _resource(
-    name: str, support: Support, parameters: Sequence[SearchParameter], includes: Sequence[str]
+    name: str,
+    support: Support,
+    parameters: Sequence[SearchParameter],
+    includes: Sequence[str],
+    reverse_includes: Sequence[str],
 ) -> Resource:
     found: Resource = {
         "type": name,
@@ -115,6 +122,7 @@ def _resource(
     if support.allows("search-type"):
         found["searchParam"] = [{"name": each.name, "type": each.kind} for each in parameters]
         found["searchInclude"] = list(includes)
+        found["searchRevInclude"] = list(reverse_includes)
     return {key: value for key, value in found.items() if value != []}
 
 

@@ -64,3 +64,14 @@ async def test_serves_metadata_and_validate(harness: Harness) -> None:
     }
     well = await harness.a.post("/Patient/$validate", parameters)
     assert well.document["issue"][0]["severity"] == "information"
+
+
+async def test_capability_statement_lists_reverse_includes(harness: Harness) -> None:
+    """In FHIR R4, an empty list means that the server does not support `_revinclude`."""
+    (rest,) = (await harness.a.get("/metadata", who=None)).document["rest"]
+    listed = {each["type"]: each.get("searchRevInclude", []) for each in rest["resource"]}
+    assert {"Observation:encounter", "List:item", "Provenance:target"} <= set(listed["Encounter"])
+    assert not {"Observation:subject", "AuditEvent:entity"} & set(listed["Encounter"])
+    assert listed["Consent"] == listed["Binary"] == []
+    for each in listed["Encounter"]:
+        assert (await harness.a.get(f"/Encounter?_revinclude={each}", who="service")).status == 200
