@@ -68,8 +68,6 @@ IDS_KEY: Final = b"moved"
 RECORDS_MAX: Final = 65_536
 """The most records of one pseudonym that a separation examines, which limits its memory. Any
 further records stay where they are, and are reported as unclear."""
-CHANGES_MAX: Final = 4_096
-"""How many of the oldest identity changes of a patient are searched for earlier proposals."""
 _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 
@@ -133,12 +131,10 @@ class PatientRepairs:
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
                 return link.change
         if actor is None and not are_separated(state, patient, into):
-            proposed = await self._backend.in_thread(
-                lambda: identity_changes(self._backend.store.state, patient, CHANGES_MAX)
-            )
-            for _, change, entry in proposed:
+            proposed = await self._backend.in_thread(lambda: self._changes(patient, "merge"))
+            for change, entry in proposed:
                 is_feeds = entry.proposer.principal == self._submitter.wallet.principal
-                if is_feeds and (entry.kind, *entry.patients[:2]) == ("merge", patient, into):
+                if is_feeds and entry.patients[1] == into:
                     return change
         builder = self._submitter.builder()
         change = builder.new_case(patient)
@@ -346,7 +342,7 @@ class PatientRepairs:
 
     def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
         with self._backend.store.snapshot() as state:
-            found = identity_changes(state, patient, CHANGES_MAX)
+            found = identity_changes(state, patient, limit=None)
         return [
             (change, entry)
             for _, change, entry in found

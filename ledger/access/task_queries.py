@@ -147,14 +147,15 @@ def holds_open(
 def identity_changes(
     state: StateReader,
     owner: bytes,
-    limit: int,
+    limit: int | None,
     after: bytes = b"",
     *,
     from_ms: int = 0,
     until_ms: int | None = None,
 ) -> tuple[tuple[bytes, bytes, IdentityChangeEntry], ...]:
     """Returns up to `limit` identity changes of the patient or hospital with the id `owner` that
-    were proposed in [`from_ms`, `until_ms`), as (cursor, id, entry) tuples, oldest first."""
+    were proposed in [`from_ms`, `until_ms`), as (cursor, id, entry) tuples, oldest first. A `limit`
+    of None returns them all."""
     view = decoded(state)
     cursors = _cursors(view, CHANGE_HISTORY, [owner], max(after, time_bytes(from_ms)))
     found = islice(_indexed(view, cursors, IDENTITY_CHANGE), limit)

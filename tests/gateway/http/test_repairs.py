@@ -14,6 +14,8 @@ from ledger import queries
 from ledger.access.decision import is_restricted
 from ledger.access.task_queries import identity_changes_open
 from ledger.identity.persons import are_separated
+from ledger.ids import new_case_id
+from ledger.schema.person import PatientSeparate
 from ledger.schema.record import RECORD
 from ledger.state import decoded
 from storage.errors import AttachmentErased
@@ -276,6 +278,22 @@ async def test_repeated_separation_request_runs_once(harness: Harness) -> None:
     assert both[0].document == both[1].document == again.document
     await repaired(harness, "separate", body)
     assert len((await harness.a.get("/Patient?family=Son")).resources) == 1
+
+
+@pytest.mark.long
+async def test_earlier_proposals_do_not_hide_a_repeated_separation(harness: Harness) -> None:
+    father, son, _ = await shared(harness)
+    stranger = bytes.fromhex(pseudonym(await harness.a.post("/Patient", person("Other", "9"))))
+    patient, clinician = bytes.fromhex(father[:32]), harness.a.staff["clinician"]
+    for first in range(0, 4_096, 32):
+        ids = (new_case_id(patient, each.to_bytes(16)) for each in range(first, first + 32))
+        proposals = (PatientSeparate(each, clinician.principal, stranger, ()) for each in ids)
+        await harness.submit(clinician, *proposals)
+    harness.clock.now_s += 1
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    replies = [await repair(harness, "separate", body) for _ in range(2)]
+    assert replies[0].status < 300, replies[0].body
+    assert replies[0].document == replies[1].document
 
 
 async def test_separation_after_another_merge_runs_again(harness: Harness) -> None:
