@@ -796,7 +796,6 @@ class AttachmentWriter:
         self._path = path
         self._owner, self._reserved = reserved
         self._written = 0
-        self._is_synced = False
         self._running = sha256()
         self._lock = Lock()
         """An erasure may close the writer from another thread."""
@@ -833,29 +832,25 @@ class AttachmentWriter:
                 self._store.put(digest, raw, self._owner)
                 return digest
             file.sync()
-            self._is_synced = True
             self._give_back()
             self._store._adopt(digest, self._size, self._path, self._owner)  # noqa: SLF001
             return digest
 
     def close(self) -> None:
-        """Releases the quota reservation and discards unfinished content."""
+        """Releases the quota reservation. Overwrites the temporary file unless the store has
+        adopted it, because a later erasure could not find that copy. Blocking."""
         store = self._store
         with self._lock:
             if self._file is None:
                 return
-            # A later erasure could not find a second copy that has reached the disk.
-            is_surplus = self._is_synced and store._disk.exists(self._path)  # noqa: SLF001
-            if is_surplus or (self._digest is not None and store.erased(self._digest)):
-                for start in range(0, self._written, CHUNK_BYTES):
-                    self._file.write_at(start, bytes(min(CHUNK_BYTES, self._written - start)))
-                self._file.sync()
             self._file.close()
             self._file = None
-            self._give_back()
-            store._disk.remove(self._path)  # noqa: SLF001
-            with store.lock:
-                del store._writers[self]  # noqa: SLF001
+            try:
+                store._files.wipe(self._path)  # noqa: SLF001
+            finally:
+                self._give_back()
+                with store.lock:
+                    del store._writers[self]  # noqa: SLF001
 
     def _give_back(self) -> None:
         self._store._release(self._owner, self._reserved)  # noqa: SLF001

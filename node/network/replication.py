@@ -622,7 +622,8 @@ class Replication:
         except (AttachmentErased, QuotaExceeded):
             return False  # A block erased it, or the quota filled up, during the download.
         finally:
-            await workers.run(writer.close)
+            # Overwriting an abandoned download can take seconds, and must not delay a vote.
+            await (workers if offset >= size else self._serving).run(writer.close)
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:

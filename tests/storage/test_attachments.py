@@ -181,6 +181,23 @@ def test_second_upload_of_an_attachment_leaves_no_bytes_after_an_erasure(
     assert not any(freed.read_bytes())
 
 
+@pytest.mark.parametrize("is_aborted", [False, True], ids=["small", "aborted"])
+def test_temporary_file_of_an_upload_leaves_no_bytes(
+    harness: Harness, tmp_path: Path, *, is_aborted: bool
+) -> None:
+    """An erasure cannot find the file once it has been deleted."""
+    raw = LARGE if is_aborted else SMALL
+    writer = harness.store.writer(name(raw), len(raw))
+    writer.write(raw)
+    (upload,) = (harness.directory / "incoming").iterdir()
+    freed = tmp_path / "freed"
+    freed.hardlink_to(upload)
+    if not is_aborted:
+        writer.finish()
+    writer.close()
+    assert freed.read_bytes() == bytes(len(raw))
+
+
 def test_attachments_are_pending_until_committed(harness: Harness) -> None:
     first = harness.put(SMALL)
     harness.now_ms = 2_000
