@@ -76,7 +76,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         )
     override = latest(votes.overrides())
     if override is not None:
-        _LOG.warning("%s", override.sentence(), extra={"reason": override.reason})
+        # The name is its own argument, because the log replaces a long string with its length.
+        _LOG.warning("%s %s", override.operator, override.act(), extra={"reason": override.reason})
     found = parts.store.tip()
     assert found is not None, "the store has no genesis block"
     drift_ms = active.highest.timestamp_drift_ms_max

@@ -44,10 +44,14 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def sentence(self) -> str:
         """Returns a warning that an operator let this node vote despite a lost vote record."""
+        return f"{self.operator} {self.act()}"
+
+    def act(self) -> str:
+        """Returns the part of `sentence` that follows the operator's name."""
         upto = "any height" if self.risky_to is None else f"heights up to {self.risky_to}"
         return (
-            f"{self.operator} allowed this node to vote although its vote record was "
-            f"{self.condition}; it may already have voted at {upto}."
+            f"allowed this node to vote although its vote record was {self.condition}; "
+            f"it may already have voted at {upto}."
         )
 
 

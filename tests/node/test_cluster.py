@@ -20,7 +20,8 @@ from node.backend import Busy
 from node.blocks.engine import Certified
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Entry
-from node.blocks.overrides import VoteOverride, accept_loss
+from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
+from node.operator.logs import RedactingFilter
 from p2p.wire import TransactionBatch, TransactionItem
 from storage.votes import VoteStore
 from tests.node.cluster import NAMES, cluster
@@ -165,6 +166,21 @@ async def test_a_block_that_the_vote_record_still_names_is_not_deleted(tmp_path:
         assert list(VoteStore(path).load().blocks) == [block.header.hash]
         engine._save(Persist(VoteRecord(2, 2), (), ()))
         assert not VoteStore(path).load().blocks
+
+
+async def test_override_is_logged_with_the_longest_operator_name(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    operator = "A" * NOTE_CHARACTERS_MAX
+    async with cluster(tmp_path) as four:
+        await four.stop("wholesaler")
+        (tmp_path / "wholesaler" / "votes" / "mark").write_bytes(b"rotten")
+        votes = VoteStore(tmp_path / "wholesaler" / "votes")
+        accept_loss(votes, VoteOverride(1, operator, "a new disk", votes.load().condition, 0))
+        votes.close()
+        four.start("wholesaler")
+    logged = [each.getMessage() for each in caplog.records if RedactingFilter().filter(each)]
+    assert any(each.startswith(f"{operator} allowed this node to vote") for each in logged)
 
 
 async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_path: Path) -> None:
