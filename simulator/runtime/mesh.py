@@ -35,9 +35,6 @@ class MachineMesh:
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(each for each in self._members if self.send(each, channel, kind, payload))
 
-    def members(self) -> Collection[str]:
-        return self._members.copy()
-
     def connected(self, channel: Channel) -> list[str]:
         del channel  # A simulated connection always has both channels.
         links = self._endpoint.links
