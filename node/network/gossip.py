@@ -60,6 +60,7 @@ HARMLESS: Final = frozenset(
         "transaction.too_many_attachments",
         "transaction.valid_too_long",
         "transaction.unknown_sender",
+        "transaction.wrong_signature",  # The sender may have replaced their key.
     }
 )
 """The admission errors that are not penalized, because the peer may just be at another height."""

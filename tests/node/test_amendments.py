@@ -156,10 +156,11 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
         assert not one.gossiped(raw)
     assert one.penalties == []
     assert not one.gossiped(one.transaction()[:-1] + b"?")
+    assert one.penalties == [], "the sender may have another key at the peer's height"
     forged = SignedReadiness(Readiness("a", key("a").public, 0, one.now_ms, 1), bytes(64))
     assert not one.gossiped(one.signed(ProposalVote(bytes(16), "for", (forged,))))
     codes = [code for _, code in one.penalties]
-    assert codes == ["transaction.wrong_signature", "readiness.wrong_signature"]
+    assert codes == ["readiness.wrong_signature"]
 
 
 def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
