@@ -51,8 +51,7 @@ class Kind(IntEnum):
 
 
 DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
-"""The frames that a full send queue drops first. Each is sent again, but `ATTACHMENT_HAVE` only
-when the peer reconnects."""
+"""The frames that a full send queue drops first, because each is repeated while it matters."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 Ids = Annotated[tuple[TransactionId, ...], Meta(min_length=1, max_length=ANNOUNCED_IDS_MAX)]

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from hashlib import sha256
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -10,7 +11,7 @@ from chain.transaction import AttachmentRef
 from consensus.messages import Packet
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
-from node.member import KEPT_S_MIN
+from node.member import KEPT_S_MIN, REANNOUNCE_S
 from node.network import replication
 from node.network.source import HINTS_PER_S
 from p2p.mesh import Channel
@@ -230,3 +231,15 @@ def test_transactions_that_nobody_can_propose_expire_without_a_block() -> None:
         simulation.skip(1)
         simulation.advance(2)
         assert (len(mempool), simulation.height("a")) == (0, 0)
+
+
+def test_large_transaction_commits_although_every_announcement_was_lost() -> None:
+    """A full send queue drops announcements of attachments without closing the connection."""
+    with Simulation(4) as simulation:
+        simulation.start()
+        simulation.advance(0.5)
+        with patch.object(replication.Replication, "announced"):
+            submission = simulation.submit("b", attachment_bytes=LARGE)
+            simulation.advance(2)
+        assert submission.state == "pending"
+        simulation.until(lambda: simulation.machines["b"].tip[0] > 0, 2 * REANNOUNCE_S)
