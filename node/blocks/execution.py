@@ -5,6 +5,7 @@ Execution runs in worker threads on top of the tip, and changes nothing until a 
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from chain.block import Block, Header, Result, result_root, transaction_root
 from chain.errors import InvalidMessage, Rejected
@@ -15,6 +16,7 @@ from chain.validators import ValidatorSet
 from ledger.execute import Execution, ExecutionFailed, admissible, execute, execute_admissible
 from ledger.governance import lost_quorum
 from ledger.prepare import Prepared
+from ledger.queries import sender_keys
 from ledger.request import BlockContext
 from ledger.schema.identity import VALIDATOR_SET
 from ledger.state import DecodedState, Overlay, StateReader, decoded
@@ -124,6 +126,12 @@ class Executor:
             except ExecutionFailed as failure:
                 errors[entry.id] = transaction_failed(failure, self._metrics)
         return errors if self._store.header(context.height) is None else {}
+
+    def without_valid_key(self, tip: Header, entries: Sequence[Entry]) -> list[bytes]:
+        """Returns the IDs of the mempool `entries` whose signing key is no longer valid at the time
+        of `tip`. This node's clock is not used, because it may be ahead."""
+        keys = partial(sender_keys, decoded(self._store.state), at_ms=tip.timestamp_ms)
+        return [it.id for it in entries if it.key not in keys(it.prepared.transaction.sender)]
 
     def validate(
         self, tip: Header, validators: ValidatorSet, block: Block, entries: Sequence[Entry]

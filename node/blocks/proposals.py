@@ -16,6 +16,7 @@ from chain.genesis import Parameters
 from chain.validators import ValidatorSet
 from consensus.tip import Tip
 from ledger.prepare import Prepared, prepare
+from ledger.schema.identity import PRINCIPAL
 from node.backend import Busy
 from node.blocks.admission import Admission, Admitted, Offered, OnChain, account_of, is_light
 from node.blocks.execution import Executed, Executor, InvalidBlock
@@ -157,6 +158,17 @@ class Proposals:
         if entries and trial != self._tried:
             self._tried = trial
             await self._try_alone(tip, entries)
+
+    async def drop_without_valid_key(self, executed: Executed) -> None:
+        """Drops the transactions whose signing key the committed block `executed` has replaced. No
+        primary proposes them, so a backup that kept them would blame one primary after another."""
+        header, prefix = executed.block.header, PRINCIPAL.prefix
+        changed = {key.removeprefix(prefix) for key in executed.writes if key.startswith(prefix)}
+        if not changed:
+            return
+        if entries := [it for it in self._mempool if it.prepared.transaction.sender in changed]:
+            ids = await self._workers.run(lambda: self._executor.without_valid_key(header, entries))
+            self._mempool.remove(ids)
 
     async def _try_alone(self, tip: Tip, entries: Sequence[Entry]) -> None:
         timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
