@@ -28,7 +28,7 @@ from node.operator.keys import (
 from node.operator.tomlfile import node_toml
 from storage.votes import VoteStore
 from testnet.goods.names import PREFIXES
-from testnet.plan import HOST, free_ports, plan_members, seeded
+from testnet.plan import HOST, PlannedMember, free_ports, plan_members, seeded
 from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testnet
 
 CHAIN_ID: Final = "medlock-testnet"
@@ -62,6 +62,8 @@ class Settings:
 
 def make_testnet(path: Path, settings: Settings) -> Testnet:
     """Creates a network in `path`. Raises `AlreadyExists` if that directory is not empty."""
+    members = plan_members(settings.validators)
+    _check_overrides(settings, [member.id for member in members if member.with_node])
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if Directory(path).contents():
         raise AlreadyExists(
@@ -69,7 +71,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
             why="a test network needs its own directory, because down --purge deletes all of it",
         )
     try:
-        return _write_testnet(path, settings)
+        return _write_testnet(path, settings, members)
     except BaseException:
         # Leftovers would block the next attempt.
         for each in Directory(path).contents():
@@ -80,10 +82,8 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
         raise
 
 
-def _write_testnet(path: Path, settings: Settings) -> Testnet:
+def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember, ...]) -> Testnet:
     random = os.urandom if settings.seed is None else seeded(settings.seed)
-    members = plan_members(settings.validators)
-    _check_overrides(settings, [member.id for member in members if member.with_node])
     organizations = [
         new_organization(member.id, member.name, member.role, random, with_node=member.with_node)
         for member in members
