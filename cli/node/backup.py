@@ -14,7 +14,7 @@ from cli.arguments import EXISTING_FILE, FILE, node_directory, path_option
 from cli.connection import OWN_WALLETS, Address, timeout_option
 from cli.output import format_time, json_option, lines, print_document, print_progress
 from client import endpoints
-from client.errors import ApiError
+from client.errors import ApiError, WalletError
 from client.wallets.encrypted_file import unlock
 from client.wallets.passphrase import forbid_core_dumps
 from client.wallets.wallet import Wallet, decrypt_wallet
@@ -23,7 +23,13 @@ from gateway.backup import Backup
 from gateway.keys.vault import VAULT_KEY
 from node.operator.directory import Directory
 from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
-from node.operator.keys import NODE_KEYS, SERVICE_WALLET, decrypt_node_keys, find_passphrase
+from node.operator.keys import (
+    ADMINISTRATOR_WALLET,
+    NODE_KEYS,
+    SERVICE_WALLET,
+    decrypt_node_keys,
+    find_passphrase,
+)
 from node.operator.last_backup import key_files, record_backup
 
 _CONSENSUS: Final = f"the consensus key in {NODE_KEYS}"
@@ -56,7 +62,7 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     if file.exists():
         raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
     made = backups.collect(directory, config, time.time_ns() // 1_000_000)
-    _Keys(made.files, made.passphrase)  # A backup whose keys do not open would be useless.
+    _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
     record_backup(directory, made.time_ms, made.files)
     for each in backups.configured_files(config):
@@ -75,9 +81,9 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
 def verify(
     file: Path, passphrase_file: Path, path: Path | None, api: str | None, timeout_s: float
 ) -> None:
-    """Decrypt the backup FILE and every key in it, without writing anything."""
+    """Decrypt the backup FILE and the keys in it, without writing anything."""
     found = backups.read_backup(file, find_passphrase(file, passphrase_file))
-    keys, outdated = _Keys(found.files, found.passphrase), set[str]()
+    keys, outdated = _open_keys(found), set[str]()
     if path is not None:
         directory = Directory(path)
         passphrase = directory.passphrase(directory.load_config({}, os.environ).config)
@@ -156,7 +162,14 @@ class _Keys:
             self.held[VAULT_KEY] = {unlock("medlock-gateway", raw, passphrase)}
         for name in OWN_WALLETS.values():
             if raw := files.get(f"keys/{name}"):
-                wallet = self.wallets[name] = decrypt_wallet(raw, passphrase)
+                try:
+                    wallet = self.wallets[name] = decrypt_wallet(raw, passphrase)
+                except WalletError as error:
+                    if (name, error.code) != (ADMINISTRATOR_WALLET, "wallet.does_not_open"):
+                        raise
+                    # It may have its own passphrase, so only the file itself can be compared.
+                    self.held[name] = {raw}
+                    continue
                 seeds = (wallet.signing_seed, *wallet.pending_signing_seeds)
                 self.held[_SIGNING.format(name)] = {SigningKey(each).public for each in seeds}
         if service := self.wallets.get(SERVICE_WALLET):
@@ -164,6 +177,16 @@ class _Keys:
 
     def lacking(self, needed: Mapping[str, set[object]]) -> Iterator[str]:
         return (name for name, keys in needed.items() if not keys <= self.held.get(name, set()))
+
+
+def _open_keys(content: Backup) -> _Keys:
+    keys = _Keys(content.files, content.passphrase)
+    if ADMINISTRATOR_WALLET in keys.held:
+        print_progress(
+            f"Warning: {ADMINISTRATOR_WALLET} was not checked, because it has its own passphrase "
+            "or is damaged. The backup has the file but not that passphrase, so keep it safe."
+        )
+    return keys
 
 
 async def _replaced(keys: _Keys, address: Address) -> list[str]:

@@ -12,6 +12,7 @@ import pytest
 from msgspec import msgpack
 
 from client.wallets.encrypted_file import lock
+from client.wallets.wallet import encrypt_wallet, load_wallet
 from gateway.backup import NAMESPACES
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.vault import Vault, open_vault
@@ -214,6 +215,23 @@ def test_replaced_key_is_named(medlock: Terminal, command: str, file: str, key: 
     assert (error["code"], error["cause"]) == ("E075", f"the backup is older than {key}")
     assert backup(medlock, "create", "other", "--dir", NODE).code == 0
     assert warnings(NODE) == []
+
+
+def test_only_the_administrator_wallet_may_have_its_own_passphrase(medlock: Terminal) -> None:
+    def lock_separately(name: str) -> None:
+        path = NODE / "keys" / name
+        wallet = load_wallet(path, keys.find_passphrase(NODE / "keys"))
+        path.write_bytes(encrypt_wallet(wallet, b"its own", keys.RANDOM_PASSPHRASE, random_bytes))
+
+    lock_separately(keys.ADMINISTRATOR_WALLET)
+    assert backup(medlock, "verify", FILE, "--dir", NODE).error["code"] == "E075"
+    for command in ("create", "verify"):
+        outcome = backup(medlock, command, "other", "--dir", NODE)
+        assert (outcome.code, outcome.err.count("administrator.wallet was not checked")) == (0, 1)
+    assert backup(medlock, "restore", "other", "--dir", NEW).code == 0
+    assert files(NEW / "keys") == files(NODE / "keys")
+    lock_separately(keys.SERVICE_WALLET)
+    assert "wallet.does_not_open" in backup(medlock, "create", "third", "--dir", NODE).err
 
 
 def test_backup_from_before_the_object_store_is_outdated(medlock: Terminal) -> None:
