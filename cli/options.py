@@ -201,7 +201,6 @@ async def _if_readable(note: Awaitable[str]) -> str | None:
     except (NotARecipient, Tampered, InvalidMessage):
         return None
     except ApiError as error:
-        # The author can pass off any attachment as a note, even one too large to download.
-        if error.status in {404, 410} or error.code == "api.unusable":
+        if error.status in {404, 410}:
             return None
         raise

@@ -35,7 +35,7 @@ from chain.types import Hash
 from client import endpoints
 from client.builder import TransactionBuilder
 from client.endpoints import Endpoint, Listing
-from client.errors import ApiError, Tampered
+from client.errors import ApiError, ResponseTooLarge, Tampered
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
 from client.models.supply import LotHolders, SupplyAlerts
@@ -276,8 +276,12 @@ class Client:
         await self._put(digest, chunks, size)
 
     async def attachment(self, digest: bytes) -> bytes:
-        """Downloads a small attachment. Raises `Tampered` if it does not match its hash."""
-        response = await self._get(f"/v1/attachments/{digest.hex()}")
+        """Downloads a small attachment. Raises `Tampered` if it does not match its hash, and
+        `InvalidMessage` if it is too large, which is the fault of its author and not the node."""
+        try:
+            response = await self._get(f"/v1/attachments/{digest.hex()}")
+        except ResponseTooLarge as error:
+            raise InvalidMessage("attachment.too_large", "", error.cause) from None
         if sha256(response.body).digest() != digest:
             raise _hash_mismatch()
         return response.body

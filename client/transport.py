@@ -26,7 +26,7 @@ from yarl import URL
 
 from chain.keys import SigningKey
 from chain.lineage import PROOF_BYTES_MAX
-from client.errors import ApiError
+from client.errors import ApiError, ResponseTooLarge
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
 T = TypeVar("T")
@@ -390,9 +390,9 @@ def _jwt_segment(document: Mapping[str, object]) -> str:
     return to_base64url(json.dumps(document, separators=(",", ":")).encode())
 
 
-def unusable(cause: str) -> ApiError:
+def unusable(cause: str, kind: type[ApiError] = ApiError) -> ApiError:
     """Returns the error for a response that this client cannot interpret."""
-    return ApiError("api.unusable", cause, "check that the address belongs to a Medlock node")
+    return kind("api.unusable", cause, "check that the address belongs to a Medlock node")
 
 
 async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
@@ -400,7 +400,7 @@ async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Re
     async for piece in response.content.iter_any():
         body += piece
         if len(body) > bytes_max:
-            raise unusable(f"the response exceeds {bytes_max} bytes")
+            raise unusable(f"the response exceeds {bytes_max} bytes", ResponseTooLarge)
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
     return Response(

@@ -227,7 +227,7 @@ async def _matches_reference(
             return await session.api.reference(listed.id) == reference
         key = await reader.category_key(category_name(listed.id, listed.entry, content))
         attachment = await session.api.attachment(content.ciphertext)
-    except NotARecipient:
+    except (NotARecipient, InvalidMessage):
         return False
     except ApiError as error:
         if error.status in {403, 404, 410}:

@@ -313,6 +313,17 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     assert CANARY in cli.output("emergency", "list", "--as", cli.patient)
 
 
+def test_care_plan_is_shown_even_if_a_record_is_too_large_to_download(
+    cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    large = json.loads((SAMPLES / "care-plan.json").read_text()) | {"description": "x" * 60_000}
+    author = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
+    plan = cli.ok("careplan", "propose", cli.file("large", json.dumps(large)), *author)["plan"]
+    monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 50_000)
+    shown = cli.ok("careplan", "show", plan, "--as", cli.patient)
+    assert (shown["version"], shown["document"]) == (1, None)
+
+
 def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> None:
     plan = cli.ok(
         *("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym),

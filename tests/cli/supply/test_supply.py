@@ -483,10 +483,13 @@ def test_recall_shows_that_it_has_not_reached_all_derived_lots(
     assert warning not in cli.output("supply", "recall", "show", whole, "--as", "regulator")
 
 
-@pytest.mark.parametrize("count", [0, 2])
-def test_document_without_exactly_one_event_is_reported_as_invalid(
-    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, count: int
+@pytest.mark.parametrize(
+    ("count", "code"), [(0, "event.not_one"), (2, "event.not_one"), (200, "attachment.too_large")]
+)
+def test_document_without_exactly_one_event_or_too_large_is_reported_as_invalid(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, count: int, code: str
 ) -> None:
+    monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 30_000)
     (pack,), lot = cli.fresh(1), f"COUNT{count}"
     given = events.dispensing("hospital-a", [pack], AT_MS + 3)
     cli.capture(
@@ -502,14 +505,14 @@ def test_document_without_exactly_one_event_is_reported_as_invalid(
     )
     cli.capture("hospital-a", given, more=("--patient", "P"))
     trace = cli.output("supply", "trace", pack, "--documents", "--as", "regulator")
-    assert "DOCUMENT IS INVALID: event.not_one" in trace
+    assert f"DOCUMENT IS INVALID: {code}" in trace
     recall = cli.ok(
         *("supply", "recall", "open", f"01/{PRODUCT}/10/{lot}", "--class", "I"),
         *("--as", "manufacturer-administrator"),
     )["recall"]
     search = ("supply", "recall", "patients", recall, "--patients", cli.file("patients", "P"))
     (found,) = cli.ok(*search, "--as", "hospital-a")["given"]
-    assert (found["patient"], found["why"]) == (None, "event.not_one")
+    assert (found["patient"], found["why"]) == (None, code)
 
 
 def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
