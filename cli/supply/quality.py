@@ -5,7 +5,6 @@ from typing import Any, Final, get_args
 from urllib.parse import quote
 
 import click
-from msgspec.structs import replace
 
 from chain.document import to_document
 from cli.arguments import hex_id, require
@@ -107,13 +106,34 @@ async def open_command(
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
     opened, builder = os.urandom(RANDOM_BYTES), session.builder()
     sealed = await seal_note(session, builder, note, everybody=True)
-    action = RecallOpen(opened, scope, outcomes, recall_class, sealed)
-    builder.add(action)
+    builder.add(RecallOpen(opened, scope, outcomes, recall_class, sealed))
     made = await session.submit(builder, recall=opened, scope=scope) | {"class": recall_class}
-    # A transaction covers a limited number of lots; repeating the action covers the rest.
-    while (await session.api.get(endpoints.RECALL, opened)).recall.ahead is not None:
-        await session.submit(replace(action, note=None))
+    await _cover_the_rest(session, opened)
     await print_goods(session, made, f"recall {made['recall']}\nopened at height {made['height']}")
+
+
+@recall.command()
+@click.argument("recall", type=hex_id(16))
+@administrator_command
+async def resume(session: Session, recall: bytes) -> None:
+    """Finish an interrupted `recall open`, so that the recall reaches all derived lots."""
+    await _cover_the_rest(session, recall)
+    print_document({"recall": recall.hex()}, "the recall has no more lots to reach")
+
+
+async def _cover_the_rest(session: Session, recall: bytes) -> None:
+    """Repeats the action that opened `recall` until it reaches all derived lots or is lifted,
+    because one transaction covers a limited number of lots."""
+    while True:
+        entry = (await session.api.get(endpoints.RECALL, recall)).recall
+        if entry.ahead is None or entry.lifted:
+            return
+        if entry.organization != session.wallet.organization:
+            raise InvalidArgument(
+                f"only {entry.organization}, which opened the recall, can resume it",
+                fix="ask its administrator to run this command",
+            )
+        await session.submit(RecallOpen(recall, entry.scope, True, entry.recall_class, None))
 
 
 async def _confirm_reach(
@@ -232,7 +252,10 @@ async def show(session: Session, recall: bytes) -> None:
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
     if entry["ahead"] is not None and not entry["lifted"]:
-        text += "\nthe recall has not reached all lots made from these goods, so some may be usable"
+        text += (
+            "\nthe recall has not reached all lots made from these goods, so some may be usable"
+            f"\n{entry['organization']} can finish it: medlock supply recall resume {found['id']}"
+        )
     await print_goods(session, found, text)
 
 

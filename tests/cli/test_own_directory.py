@@ -42,6 +42,7 @@ BY_ADMINISTRATORS = {
     *("supply excursion dispose", "supply quarantine release", "supply party register"),
     *("supply lot amend", "supply party assign", "supply product assign"),
     *("supply recall close", "supply recall open", "supply verification respond"),
+    "supply recall resume",
     *(
         "consortium organization admit",
         "consortium organization prefixes",

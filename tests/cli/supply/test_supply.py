@@ -463,7 +463,7 @@ def test_recall_author_decides_about_derived_lots(
     assert ("1, 4 KGM" if code else "4 KGM") in shown
 
 
-def test_recall_shows_that_it_has_not_reached_all_derived_lots(
+def test_interrupted_recall_is_shown_as_incomplete_and_can_be_resumed(
     cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: object, **__: object) -> None:
@@ -474,11 +474,17 @@ def test_recall_shows_that_it_has_not_reached_all_derived_lots(
     command = ("supply", "recall", "open", lot, "--class", "I")
     with monkeypatch.context() as patch:
         patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
-        patch.setattr("cli.supply.quality.replace", interrupt)
+        patch.setattr("cli.supply.quality._cover_the_rest", interrupt)
         assert cli.run(*command, "--as", "manufacturer-administrator").code == 130
     recalls = cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
     (partial,) = (each["id"] for each in recalls if each["recall"]["scope"] == [lot])
     assert warning in cli.output("supply", "recall", "show", partial, "--as", "regulator")
+    resume = ("supply", "recall", "resume", partial, "--as")
+    assert "only manufacturer" in cli.fails(*resume, "hospital-a-administrator")["cause"]
+    for _ in range(2):
+        assert cli.ok(*resume, "manufacturer-administrator")["recall"] == partial
+        assert warning not in cli.output("supply", "recall", "show", partial, "--as", "regulator")
+    monkeypatch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
     whole = cli.ok(*command, "--as", "manufacturer-administrator")["recall"]
     assert warning not in cli.output("supply", "recall", "show", whole, "--as", "regulator")
 
