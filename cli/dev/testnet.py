@@ -125,11 +125,16 @@ def up(  # noqa: PLR0913 - one parameter per option
         return
     for name in names:
         processes.resume(network.directory(name))
+    started: dict[str, subprocess.Popen[bytes]] = {}
     try:
         started = start(network, names)
         statuses = _bring_up(network, started, samples=not no_samples)
     except BaseException:
         stop_all(network)
+        # `stop_all` misses a node that is still starting and has not locked its directory yet.
+        for process in started.values():
+            process.kill()
+            process.wait()
         raise
     if detach:
         _show(network, statuses)
@@ -296,6 +301,11 @@ def _bring_up(
     if samples and height == 0:
         asyncio.run(load_samples(network))
         height = _highest_block(network)
+    elif samples and not network.directory(HOSPITAL).demo_path.exists():
+        print_progress(
+            "The sample data is missing or incomplete, and only a new network can load it. To "
+            f"start over, first run: {_program_name()} testnet down --purge --dir {network.path}"
+        )
     with Bar(f"Waiting for height {height} on all nodes", height) as bar:
         return asyncio.run(await_agreement(network, height, bar.to))
 

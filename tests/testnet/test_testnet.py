@@ -5,11 +5,13 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
+import click
 import pytest
 
 from chain.genesis import Genesis
-from cli.dev.testnet import _program_name
+from cli.dev.testnet import _program_name, up
 from client.wallets.wallet import load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
@@ -250,6 +252,38 @@ def test_launcher_prefixes_each_node_command_with_its_name(tmp_path: Path) -> No
         processes.spawn(network.directory("hospital-b"), ["no-such-launcher"])
     assert caught.value.code == "E041"
     assert "no-such-launcher" in caught.value.cause
+
+
+def test_interrupted_start_stops_nodes_that_have_not_locked_their_directory_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE) as starting:
+        monkeypatch.setattr("testnet.network.spawn", lambda *_: starting)
+        monkeypatch.setattr("cli.dev.testnet.await_ready", interrupt)
+        with pytest.raises(click.Abort):
+            up.main(["-n", "1", "--dir", str(tmp_path)], standalone_mode=False)
+        assert starting.poll() is not None
+
+
+@pytest.mark.parametrize("loaded", [False, True])
+def test_start_says_how_to_get_missing_sample_data(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    loaded: bool,
+) -> None:
+    network = make_testnet(tmp_path, Settings(1))
+    if loaded:
+        network.directory("hospital-a").demo_path.touch()
+    monkeypatch.setattr("cli.dev.testnet.start", lambda *_: {})
+    monkeypatch.setattr("cli.dev.testnet._highest_block", lambda _: 1)
+    for name in ("await_ready", "await_agreement"):
+        monkeypatch.setattr(f"cli.dev.testnet.{name}", AsyncMock(return_value=[]))
+    up.main(["--detach", "--dir", str(tmp_path)], standalone_mode=False)
+    assert (f"down --purge --dir {tmp_path}" in capsys.readouterr().err) != loaded
 
 
 def test_node_addresses_follow_overrides(tmp_path: Path) -> None:
