@@ -360,7 +360,7 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Undoes `claim`: expiry and the quota apply to the proposals' attachments again."""
+        """Stops exempting the attachments of proposed blocks from expiry and the quota."""
         with self.lock:
             self._claimed.clear()
 

@@ -49,7 +49,8 @@ class Location(Value, frozen=True):
 
 
 class PackFiles:
-    """The files in one attachment directory. One thread writes; readers open their own handles."""
+    """Reads, appends and overwrites attachment content in a node's pack files and large files.
+    Only one thread may write. Readers open their own file handles."""
 
     def __init__(self, disk: Disk, directory: Path) -> None:
         self._disk = disk

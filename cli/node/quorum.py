@@ -86,7 +86,7 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
     statement = read_members(file, genesis)
     checkpoint = statement.checkpoint
     if not checkpoint.recoveries:
-        raise InvalidStatement(f"{file} is a checkpoint without a recovery statement")
+        raise InvalidStatement(f"{file} is an ordinary checkpoint, not a recovery statement")
     if saved is not None and saved.checkpoint.header.height > checkpoint.header.height:
         raise InvalidStatement(f"the node already has a later checkpoint, {directory.members_path}")
     if (seen := _seen_by_node(options, directory)) is None:
@@ -129,7 +129,7 @@ def _read_draft(file: Path) -> MemberList:
     except InvalidMessage as error:
         raise InvalidStatement(f"{file}: {describe_invalid(error)}") from None
     if not draft.checkpoint.recoveries:
-        raise InvalidStatement(f"{file} is a checkpoint without a recovery statement")
+        raise InvalidStatement(f"{file} is an ordinary checkpoint, not a recovery statement")
     return draft
 
 

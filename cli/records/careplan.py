@@ -44,8 +44,8 @@ CANDIDATES_MAX: Final = 1_024
 """The ledger does not reveal which record holds a care plan, so commands try the patient's records,
 newest first. They give up after this many."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""How many records a clinician opens in search of a care plan's content before giving up. The limit
-is low because each attempt appears in the patient's access log."""
+"""How many of the author's records a clinician decrypts to find a care plan's text, which the chain
+cites only by a keyed hash. The limit is low because each attempt appears in the access log."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",

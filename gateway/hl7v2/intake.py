@@ -356,8 +356,8 @@ class _Filing:
         }
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
-        """Returns two lists: the FHIR bundle entries that store the message, and the message's
-        resources that are not outdated. `known` is the stored patient, or None for a new one."""
+        """Returns (the FHIR bundle entries that store the message, those of its resources that no
+        newer message has updated). `known` is the stored patient, or None for a new one."""
         pid, stored = self._person.patient, self._stored
         references = {
             name: f"{each.resource['resourceType']}/{record_id(each.record)}"

@@ -44,8 +44,8 @@ STEP_HASHES_MAX: Final = 64
 STEP_ENTRIES_MAX: Final = 256
 """The most state entries that one `erasure.approve` action examines. Later actions do the rest."""
 VERSIONS_CHECKED_MAX: Final = 64
-"""The most versions of a record whose categories are read. For legal holds and proxies, a record
-with more versions counts as being in every category."""
+"""The most versions that the ledger reads to find which categories erasing a record affects. If a
+record has more, any legal hold blocks its erasure, and a proxy needs rights to all categories."""
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:

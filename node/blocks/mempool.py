@@ -374,7 +374,8 @@ class Mempool:
         """Adds `entry` unless its ID is already present.
 
         Raises `Busy` if its sender's share of the mempool is full, and `InvalidMessage` if it
-        reuses a recently committed attachment, is invalid under new parameters, or hit a defect.
+        reuses a recently committed attachment, violates the current consortium parameters, or is
+        banned because an earlier attempt to execute it raised an unexpected exception.
         """
         if entry.id in self._by_id:
             return

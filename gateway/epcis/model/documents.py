@@ -118,7 +118,8 @@ def collection(values: Sequence[str], prefixes: Mapping[str, str] | None = None)
 
 
 class _Contexts:
-    """Merges the JSON-LD `@context` of several events into one, as long as they do not conflict."""
+    """Merges the JSON-LD `@context` of several events into one for a response. An event keeps its
+    own `@context` if that conflicts with an earlier event's."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, None] = {CONTEXT: None}

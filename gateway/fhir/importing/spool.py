@@ -221,7 +221,8 @@ class Spool:
 
     def _identify(self, item: Item, entry: Resource, resource: Resource, kind: str) -> str:
         """Returns the `Type/id` under which `resource`, of type `kind`, will be imported. Also
-        remembers the other names that the input uses for it, such as the fullUrl of its `entry`."""
+        remembers the other names that the input uses for it, such as the fullUrl of its Bundle
+        `entry`. `item` says which input file and Bundle that entry comes from."""
         fhir_id, url = resource.get("id"), entry.get("fullUrl")
         method = it.get("method") if isinstance(it := entry.get("request"), dict) else None
         # Such an id need not be unique beyond its Bundle, unless its fullUrl confirms it.
