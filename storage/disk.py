@@ -1,6 +1,7 @@
 """Implements the `Disk` protocol on the real file system."""
 
 import os
+import weakref
 from pathlib import Path
 
 
@@ -9,6 +10,9 @@ class RealFile:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+        # A store that is rejected while it opens drops its files without closing them.
+        self._close = weakref.finalize(self, os.close, descriptor)
+        self._close.atexit = False  # Other threads may still be using the file.
 
     def read_at(self, offset: int, size: int) -> bytes:
         """Reads `size` bytes, or fewer at the end of the file."""
@@ -40,8 +44,8 @@ class RealFile:
         os.fdatasync(self._descriptor)
 
     def close(self) -> None:
-        """Closes the file without syncing it."""
-        os.close(self._descriptor)
+        """Closes the file without syncing it. Further calls do nothing."""
+        self._close()
 
 
 class RealDisk:

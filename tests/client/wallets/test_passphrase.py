@@ -61,7 +61,8 @@ def test_rejects_empty_and_overlong_passphrases(typed: str, code: str) -> None:
 def test_reports_unreadable_sources(tmp_path: Path) -> None:
     missing = {FILE_VARIABLE: str(tmp_path / "none")}
     assert failure(environment=missing) == "passphrase.unreadable"
-    assert failure(descriptor=987) == "passphrase.unreadable"
+    never_open, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    assert failure(descriptor=never_open) == "passphrase.unreadable"
 
 
 def test_fails_without_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
