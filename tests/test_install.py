@@ -138,6 +138,7 @@ def test_replaces_a_partial_venv_and_reports_that_uv_reaches_no_registry(
     machine: Machine, closed_url: str
 ) -> None:
     machine.add("checkout/.venv/bin/activate", "")
+    machine.add("bin/c++", "cat")  # Python 3.13 and later are used only if there is a compiler.
     (machine.path / "bin/uv").symlink_to(Path(sys.executable).with_name("uv"))
     output = machine.error(
         'install ""', PYTHON=sys.executable, UV_DEFAULT_INDEX=closed_url, UV_HTTP_RETRIES="0"
@@ -154,6 +155,7 @@ def test_replaces_a_venv_without_pip(machine: Machine) -> None:
     machine.add(
         "bin/python3", f'[ "$1" != -m ] || {{ echo "$@"; exit; }}; exec {sys.executable} "$@"'
     )
+    machine.add("bin/c++", "cat")
     done = machine.run("is_venv_usable || create_venv")
     assert "Replacing .venv" in done.stderr
     assert (done.stdout, venv.exists()) == ("-m venv .venv\n", False)
