@@ -23,6 +23,7 @@ from consensus.messages import (
     ViewChange,
 )
 from node.blocks.engine import PacketReceived
+from node.blocks.mempool import Mempool
 from p2p.limits import CONSENSUS_FRAME_BYTES_MAX
 from simulator.cluster import Violation
 from tests.node.lone_validator import LoneValidator
@@ -143,3 +144,13 @@ def test_proposes_nothing_if_all_pending_transactions_have_expired() -> None:
         empty = one.result(one.node.build(empty_allowed=True))
         assert empty is not None
         assert empty.block.transactions == ()
+
+
+def test_block_that_changes_no_principal_does_not_scan_the_mempool(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A scan after every block would take time in proportion to the backlog."""
+    with LoneValidator() as one:
+        executed = one.executed()
+        monkeypatch.setattr(Mempool, "__iter__", lambda _: pytest.fail("The mempool was scanned."))
+        one.result(one.node.proposals.drop_without_valid_key(executed))
