@@ -43,13 +43,18 @@ def signing_payload(message: Message, genesis_hash: bytes) -> bytes:
 
 
 def authenticate(packet: Packet, validators: ValidatorSet, genesis_hash: bytes) -> None:
-    """Raises `Unverified` if any signature in `packet` is invalid, and `InvalidMessage` if its
-    block's body does not match the header."""
+    """Raises `Unverified` if any signature in `packet` is invalid or there are too many, and
+    `InvalidMessage` if its block's body does not match the header."""
     signed = packet.signed
     if packet.block is not None:
         check_body(packet.block)
     check_signature(signed, validators, genesis_hash)
-    for check in _nested(signed, genesis_hash):
+    # A NewView quotes the most: a PrePrepare, and for each validator a ViewChange with a Prepare
+    # from each validator. The replica rejects repeated signers, but only after they are verified.
+    count = len(validators.members)
+    for index, check in enumerate(_nested(signed, genesis_hash)):
+        if index > count * (1 + count):
+            raise Unverified("consensus.too_many_signatures", "message")
         _verify(validators, *check)
 
 

@@ -366,3 +366,21 @@ def test_packet_cost_counts_its_signatures_and_transactions() -> None:
     for packet in packets:
         transactions = len(packet.block.transactions) if packet.block is not None else 0
         assert checks(packet) == len(list(signatures(packet.signed))) + transactions
+
+
+@pytest.mark.parametrize(("prepares_count", "is_penalized"), [(4, False), (5, True)])
+def test_message_cannot_quote_more_signatures_than_the_validators_could_make(
+    prepares_count: int, is_penalized: bool
+) -> None:
+    """Otherwise a validator could have 10,000 copies of its own votes verified in each packet."""
+    with LoneValidator() as one:
+        peers = Peers(one)
+        peers.forgery = Forgery(-1)  # Every signature is valid.
+        prepare = SignedPrepare("b", peers.sign("b", Prepare(1, 0, peers.block_hash)))
+        prepared = PreparedCertificate(0, peers.block_hash, (prepare,) * prepares_count)
+        asked = ViewChange(1, 1, prepared)
+        changes = (SignedViewChange("b", asked, peers.sign("b", asked)),) * 4
+        proposal = peers.sign("b", PrePrepare(1, 1, peers.block_hash))
+        peers.say("b", NewView(1, 1, changes, peers.block_hash, proposal), with_block=True)
+        one.settle()
+        assert (("b", "consensus.too_many_signatures") in one.penalties) is is_penalized
