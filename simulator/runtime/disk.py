@@ -270,7 +270,6 @@ class _OpenFile:
         self._disk.synced(self._path)
 
     def close(self) -> None:
-        self._check()
         self._is_closed = True
 
 
