@@ -74,18 +74,30 @@ class NodeStatus:
 
 
 def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
-    """Starts those of `names` that are not running, and returns their processes."""
-    started = {
-        name: spawn(testnet.directory(name), testnet.launcher_of(name))
-        for name in names
-        if testnet.directory(name).running() is None
-    }
-    nodes = tuple(
-        dataclasses.replace(node, pid=started[node.name].pid) if node.name in started else node
-        for node in testnet.nodes
-    )
-    save_testnet(dataclasses.replace(testnet, nodes=nodes))
+    """Starts those of `names` that are not running, and returns their processes. If this fails or
+    is interrupted, it kills the processes that it has started."""
+    started: dict[str, subprocess.Popen[bytes]] = {}
+    try:
+        for name in names:
+            if testnet.directory(name).running() is None:
+                started[name] = spawn(testnet.directory(name), testnet.launcher_of(name))
+        nodes = tuple(
+            dataclasses.replace(node, pid=started[node.name].pid) if node.name in started else node
+            for node in testnet.nodes
+        )
+        save_testnet(dataclasses.replace(testnet, nodes=nodes))
+    except BaseException:
+        kill_started(started)
+        raise
     return started
+
+
+def kill_started(started: "dict[str, subprocess.Popen[bytes]]") -> None:
+    """Kills the processes that `start` returned. Unlike `stop_all`, this also reaches a node that
+    is still starting and has not locked its directory yet."""
+    for process in started.values():
+        process.kill()
+        process.wait()
 
 
 def stop_all(testnet: Testnet) -> list[str]:

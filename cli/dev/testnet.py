@@ -44,6 +44,7 @@ from testnet.network import (
     await_agreement,
     await_ready,
     is_down,
+    kill_started,
     node_statuses,
     purge,
     restart,
@@ -131,10 +132,7 @@ def up(  # noqa: PLR0913 - one parameter per option
         statuses = _bring_up(network, started, samples=not no_samples)
     except BaseException:
         stop_all(network)
-        # `stop_all` misses a node that is still starting and has not locked its directory yet.
-        for process in started.values():
-            process.kill()
-            process.wait()
+        kill_started(started)
         raise
     if detach:
         _show(network, statuses)

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import click
 import pytest
@@ -15,9 +15,10 @@ from cli.dev.testnet import _program_name, up
 from client.wallets.wallet import load_wallet
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, read_card, read_genesis
-from node.operator.errors import AlreadyExists, OperatorError
+from node.operator.errors import AlreadyExists, NetworkNotReady, OperatorError
 from testnet import processes
 from testnet.creation import Settings, make_testnet
+from testnet.network import start
 from testnet.plan import PORT_MAX, PORT_MIN, free_ports, plan_members, seeded
 from testnet.state import PASSPHRASE, load_testnet
 
@@ -205,6 +206,20 @@ def test_pauses_resumes_and_stops_a_process(held: Directory) -> None:
     assert processes.process_state(held) == ("stopped", None)
 
 
+def test_process_that_exits_while_its_state_is_read_is_not_paused(
+    held: Directory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read_bytes = Path.read_bytes
+
+    def read(path: Path) -> bytes:
+        if path.name == "stat":
+            raise ProcessLookupError
+        return read_bytes(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read)
+    assert processes.process_state(held)[0] != "paused"
+
+
 def test_stops_a_paused_process(held: Directory) -> None:
     assert processes.pause(held)
     assert processes.stop(held)
@@ -266,6 +281,18 @@ def test_interrupted_start_stops_nodes_that_have_not_locked_their_directory_yet(
         with pytest.raises(click.Abort):
             up.main(["-n", "1", "--dir", str(tmp_path)], standalone_mode=False)
         assert starting.poll() is not None
+
+
+@pytest.mark.parametrize("failure", [KeyboardInterrupt(), NetworkNotReady("no such launcher")])
+def test_start_that_fails_midway_stops_the_nodes_that_it_started(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: BaseException
+) -> None:
+    network = make_testnet(tmp_path, Settings(2))
+    with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE) as first:
+        monkeypatch.setattr("testnet.network.spawn", Mock(side_effect=[first, failure]))
+        with pytest.raises(type(failure)):
+            start(network, [node.name for node in network.nodes])
+        assert first.poll() is not None
 
 
 @pytest.mark.parametrize("loaded", [False, True])
