@@ -275,16 +275,13 @@ class Client:
         size = (await asyncio.to_thread(path.stat)).st_size
         await self._put(digest, chunks, size)
 
-    async def attachment(self, digest: bytes) -> bytes:
-        """Downloads a small attachment. Raises `Tampered` if it does not match its hash, and
-        `InvalidMessage` if it is too large, which is the fault of its author and not the node."""
-        try:
-            response = await self._get(f"/v1/attachments/{digest.hex()}")
-        except ResponseTooLarge as error:
-            raise InvalidMessage("attachment.too_large", "", error.cause) from None
-        if sha256(response.body).digest() != digest:
+    async def attachment(self, digest: bytes, *, large: bool = False) -> bytes:
+        """Downloads an attachment of up to 16 MiB, or with `large`, one of any size. Raises
+        `Tampered` if it does not match its hash, and `InvalidMessage` if it is too large."""
+        body = await self._download(Request("GET", f"/v1/attachments/{digest.hex()}", large=large))
+        if sha256(body).digest() != digest:
             raise _hash_mismatch()
-        return response.body
+        return body
 
     async def attachment_chunks(self, digest: bytes) -> AsyncIterator[bytes]:
         """Streams a large attachment. Raises `Tampered` at the end if the hash does not match."""
@@ -357,11 +354,15 @@ class Client:
         last = replace(pages[-1], alerts=(*pages[-1].alerts, *earlier))
         return replace(last, attempts=attempts, from_height=from_height, product_names=names)
 
-    async def content(self, record: bytes, version: int | None, purpose: Purpose) -> bytes:
+    async def content(
+        self, record: bytes, version: int | None, purpose: Purpose, *, large: bool = True
+    ) -> bytes:
         """Returns a record's content, which the caller's gateway decrypts after logging the access.
-        Staff read this way because their wallets lack their organization's key."""
+        Staff read this way because their wallets lack their organization's key. Without `large`,
+        a record above 16 MiB raises `InvalidMessage`."""
         query = {"purpose": purpose} | ({} if version is None else {"version": str(version)})
-        return (await self._get(f"/v1/records/{record.hex()}/content", query)).body
+        path = f"/v1/records/{record.hex()}/content"
+        return await self._download(Request("GET", path, query, large=large))
 
     async def note_text(self, patient: bytes, digest: bytes) -> str:
         """Returns the text of the note with the hash `digest`, decrypted by the caller's gateway.
@@ -399,6 +400,13 @@ class Client:
 
     async def _get(self, path: str, query: Mapping[str, str] | None = None) -> Response:
         return await self._transport.call(Request("GET", path, query or {}))
+
+    async def _download(self, request: Request) -> bytes:
+        try:
+            return (await self._transport.call(request)).body
+        except ResponseTooLarge as error:
+            # The author chose the size, so the error must not blame the node.
+            raise InvalidMessage("attachment.too_large", "", error.cause) from None
 
     async def _put(self, digest: bytes, body: Body, size: int) -> None:
         # The node needs the size up front, because it reserves space before reading the body.

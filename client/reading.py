@@ -66,15 +66,16 @@ class RecordReader:
             "record.unknown_version", "the record has no such version", "check the record's history"
         )
 
-    async def open_listed(self, listed: ListedRecord) -> OpenedRecord:
-        """Downloads and decrypts the record version whose ledger entry is `listed`."""
+    async def open_listed(self, listed: ListedRecord, *, large: bool = True) -> OpenedRecord:
+        """Downloads and decrypts the record version whose ledger entry is `listed`. Without
+        `large`, a record above 16 MiB raises `InvalidMessage`."""
         content = listed.entry.content
         if content is None:
             raise Retracted(
                 "record.retracted", "the record was entered in error", "open an earlier version"
             )
         key = await self.category_key(category_name(listed.id, listed.entry, content))
-        attachment = await self._api.attachment(content.ciphertext)
+        attachment = await self._api.attachment(content.ciphertext, large=large)
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
 
     async def category_key(self, name: CategoryName) -> CategoryKey:

@@ -26,11 +26,14 @@ from yarl import URL
 
 from chain.keys import SigningKey
 from chain.lineage import PROOF_BYTES_MAX
+from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError, ResponseTooLarge
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
 T = TypeVar("T")
 RESPONSE_BYTES_MAX: Final = 16 << 20
+DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
+DOWNLOAD_BYTES_PER_S_MIN: Final = 64 << 10
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
@@ -96,8 +99,9 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 class Request:
     """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
     `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, a
-    larger body is accepted, because a proof lists every change of the validator set. A request that
-    is sent `once` is not retried."""
+    larger body is accepted, because a proof lists every change of the validator set. A `large`
+    response can be as large as a record, and has no time limit while it arrives fast enough. A
+    request that is sent `once` is not retried."""
 
     method: str
     path: str
@@ -106,6 +110,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     expected: tuple[int, ...] = ()
     has_proof: bool = False
+    large: bool = False
     streamed: bool = False
     once: bool = False
 
@@ -248,7 +253,7 @@ class Transport:
         body = call.body() if callable(call.body) else call.body
         bearer = {} if token is None else {"Authorization": f"Bearer {token.text}"}
         try:
-            async with asyncio.timeout(left_s):
+            async with asyncio.timeout(left_s) as timeout:
                 response = await self._session.request(
                     call.method,
                     self._url(call.path, call.query),
@@ -260,6 +265,9 @@ class Transport:
                 if call.streamed and response.status == HTTPStatus.OK:
                     return Response(response.status, b"", unread=response)
                 async with response:
+                    if call.large and response.status == HTTPStatus.OK:
+                        postpone = partial(self._postpone, timeout)
+                        return await _read_response(response, DOWNLOAD_BYTES_MAX, postpone)
                     return await _read_response(
                         response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                     )
@@ -274,6 +282,13 @@ class Transport:
         except _CONNECTION_ERRORS as error:
             failure = _connection_error(error)
             raise failure if call.once else _Retry(failure) from None
+
+    def _postpone(self, timeout: asyncio.Timeout, size: int) -> None:
+        """Extends a download's `timeout` by the time that `size` bytes take on the slowest
+        acceptable connection. A download that stalls still fails within one attempt's limit."""
+        latest_s = asyncio.get_running_loop().time() + self.retry_policy.attempt_s
+        earned_s = (timeout.when() or latest_s) + size / DOWNLOAD_BYTES_PER_S_MIN
+        timeout.reschedule(min(earned_s, latest_s))
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
         """Returns an access token, or None for an anonymous client. Signs in again if the cached
@@ -395,10 +410,15 @@ def unusable(cause: str, kind: type[ApiError] = ApiError) -> ApiError:
     return kind("api.unusable", cause, "check that the address belongs to a Medlock node")
 
 
-async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
+async def _read_response(
+    response: aiohttp.ClientResponse, bytes_max: int, progress: Callable[[int], None] | None = None
+) -> Response:
+    """Reads a body of at most `bytes_max` bytes, and passes each piece's size to `progress`."""
     body = bytearray()
     async for piece in response.content.iter_any():
         body += piece
+        if progress is not None:
+            progress(len(piece))
         if len(body) > bytes_max:
             raise unusable(f"the response exceeds {bytes_max} bytes", ResponseTooLarge)
     retry_after = response.headers.get("Retry-After", "")

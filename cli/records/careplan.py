@@ -5,7 +5,6 @@ that record by a keyed hash, so only those who can decrypt the record can link t
 """
 
 import json
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,7 +29,7 @@ from client import endpoints
 from client.bundle import read_entries
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
-from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
+from client.fhir_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
@@ -46,6 +45,8 @@ newest first. They give up after this many."""
 LOGGED_CANDIDATES_MAX: Final = 4
 """How many of the author's records a clinician decrypts to find a care plan's text, which the chain
 cites only by a keyed hash. The limit is low because each attempt appears in the access log."""
+_UNREADABLE: Final = {403, 404, 410, 413}
+"""The HTTP statuses for a record that is denied, unknown, erased or too large."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -191,15 +192,13 @@ async def _content(
     ]
     found = [each for each in authored if each.entry.timestamp_ms <= plan.proposed_ms]
     found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
-    reader, claim = session.reader(), Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
+    reader = session.reader()
     for each in found[
         : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
     ]:
         if await _matches_reference(session, reader, each, plan.document):
-            try:
-                return each.id, await open_record(session, each.id, None, claim)
-            except RecordDenied:
-                return None, None
+            resource = await _read_candidate(session, each.id)
+            return (None, None) if resource is None else (each.id, canonical(resource))
     # A later security label encrypts the plan again, with its original reference inside.
     amended = [
         ((await reader.listed(each.id, 1)).entry.timestamp_ms, each.id)
@@ -208,11 +207,25 @@ async def _content(
     ]
     earlier = sorted((each for each in amended if each[0] <= plan.proposed_ms), reverse=True)
     for _, record in earlier[:LOGGED_CANDIDATES_MAX]:
-        with suppress(RecordDenied, NotARecipient, InvalidMessage):
-            resource = parse(await open_record(session, record, None, claim))
-            if isinstance(resource, dict) and plan.document.hex() in citations(resource):
-                return record, canonical(without_ledger_extensions(resource))
+        resource = await _read_candidate(session, record)
+        if resource is not None and plan.document.hex() in citations(resource):
+            return record, canonical(without_ledger_extensions(resource))
     return None, None
+
+
+async def _read_candidate(session: Session, record: bytes) -> dict[str, Value] | None:
+    """Returns the resource in a record that may be a care plan. Returns None if the session's
+    wallet may not read the record, or if the record is too large or not a JSON object."""
+    claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
+    try:
+        resource = parse(await open_record(session, record, None, claim, large=False))
+    except (RecordDenied, NotARecipient, InvalidMessage):
+        return None
+    except ApiError as error:
+        if error.status in _UNREADABLE:
+            return None
+        raise
+    return resource if isinstance(resource, dict) else None
 
 
 async def _matches_reference(
@@ -230,7 +243,7 @@ async def _matches_reference(
     except (NotARecipient, InvalidMessage):
         return False
     except ApiError as error:
-        if error.status in {403, 404, 410}:
+        if error.status in _UNREADABLE:
             return False
         raise
     target = content_id_of(key, session.network.chain_id, listed.id, listed.entry.version)

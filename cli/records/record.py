@@ -137,7 +137,8 @@ async def get(
 
     Reading another organization's record requires a consent or emergency access. The access is
     logged on the chain first, and the command then waits for the author's node to grant the key.
-    Clinicians read through their organization's gateway.
+    Clinicians read through their organization's gateway, which limits this command to records of
+    64 MiB. They can download a larger Binary from the FHIR API.
     """
     claim = Claim(actor or session.wallet.principal, purpose, wait_s)
     print_content(await open_record(session, record, version, claim))

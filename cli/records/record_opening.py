@@ -46,20 +46,22 @@ class Claim:
     wait_s: float
 
 
-async def open_record(session: Session, record: bytes, version: int | None, claim: Claim) -> bytes:
+async def open_record(
+    session: Session, record: bytes, version: int | None, claim: Claim, *, large: bool = True
+) -> bytes:
     """Returns the content of `record` at `version`, or at its current version if that is None.
 
     `claim` says who is reading, for what purpose, and how long to wait for a key grant. Raises if
     access is denied (`RecordDenied`), a clinician uses a node without their gateway
     (`WrongGateway`), no key arrives in time (`KeyGrantTimeout`), or the record cannot be fetched or
-    decrypted.
+    decrypted. Without `large`, a record above 16 MiB raises `InvalidMessage`.
     """
     if session.wallet.kind == "clinician":
-        return await _read_by_gateway(session, record, version, claim)
+        return await _read_by_gateway(session, record, version, claim, large=large)
     reader = session.reader()
     listed = await reader.listed(record, version)
     if not await _is_logged(session, listed):
-        return (await reader.open_listed(listed)).content
+        return (await reader.open_listed(listed, large=large)).content
     found = await session.api.get(
         endpoints.RECORD_DECISION, record, actor=claim.actor, purpose=claim.purpose
     )
@@ -67,11 +69,11 @@ async def open_record(session: Session, record: bytes, version: int | None, clai
         raise _denied(record, found.explanation, found.considered)
     await _log(session, record, claim, found)
     await _await_key(reader, listed, claim.wait_s)
-    return (await reader.open_listed(listed)).content
+    return (await reader.open_listed(listed, large=large)).content
 
 
 async def _read_by_gateway(
-    session: Session, record: bytes, version: int | None, claim: Claim
+    session: Session, record: bytes, version: int | None, claim: Claim, *, large: bool
 ) -> bytes:
     if claim.actor != session.wallet.principal:
         raise InvalidArgument(
@@ -79,7 +81,7 @@ async def _read_by_gateway(
             fix="omit --actor, or use that person's wallet",
         )
     try:
-        content = await session.api.content(record, version, claim.purpose)
+        content = await session.api.content(record, version, claim.purpose, large=large)
     except ApiError as error:
         if error.code.startswith(DENIED):
             raise _denied(record, error.cause) from None

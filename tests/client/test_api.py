@@ -15,6 +15,7 @@ import pytest
 from aiohttp import web
 
 from chain.document import to_document
+from chain.errors import InvalidMessage
 from chain.keys import SigningKey
 from client import endpoints, files
 from client.api import AHEAD_MS_MAX, Client, connect
@@ -22,7 +23,7 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.transport import RetryPolicy, Transport
+from client.transport import DOWNLOAD_BYTES_PER_S_MIN, RetryPolicy, Transport
 from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
 from client.writing import organization_recipient
@@ -387,6 +388,30 @@ async def test_aborts_oversize_response(
     monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 1_000)
     node.interruptions.append(lambda request: web.Response(body=b" " * 1_001))
     assert (await failure_of(api.members())).code == "api.unusable"
+
+
+async def test_large_download_is_bounded_and_gains_time_only_while_it_progresses(
+    api: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    content, postponed_s, left_s = bytes(15 * DOWNLOAD_BYTES_PER_S_MIN), [0.0], [0.0]
+    digest = await api.put_attachment(content)
+    reschedule = asyncio.Timeout.reschedule
+
+    def observe(timeout: asyncio.Timeout, when: float | None) -> None:
+        if when is not None:
+            postponed_s.append(when - (timeout.when() or 0))
+            left_s.append(when - asyncio.get_running_loop().time())
+        reschedule(timeout, when)
+
+    monkeypatch.setattr(asyncio.Timeout, "reschedule", observe)
+    assert await api.attachment(digest) == content
+    assert sum(postponed_s) == 0
+    assert await api.attachment(digest, large=True) == content
+    assert sum(postponed_s) > 0
+    assert max(left_s) <= QUICK.attempt_s
+    monkeypatch.setattr("client.transport.DOWNLOAD_BYTES_MAX", len(content) - 1)
+    with pytest.raises(InvalidMessage, match=r"attachment\.too_large"):
+        await api.attachment(digest, large=True)
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"code": 7, "detail": ["x"]}', b"\xff" * 70_000])

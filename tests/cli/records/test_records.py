@@ -6,6 +6,7 @@ import re
 import time
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -313,13 +314,43 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     assert CANARY in cli.output("emergency", "list", "--as", cli.patient)
 
 
-def test_care_plan_is_shown_even_if_a_record_is_too_large_to_download(
+def test_get_downloads_a_record_that_exceeds_the_limit_for_other_responses(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     large = json.loads((SAMPLES / "care-plan.json").read_text()) | {"description": "x" * 60_000}
     author = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
-    plan = cli.ok("careplan", "propose", cli.file("large", json.dumps(large)), *author)["plan"]
+    record = cli.ok("careplan", "propose", cli.file("large", json.dumps(large)), *author)["record"]
     monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 50_000)
+    for reader in (cli.patient, "hospital-a", "hospital-a-doctor"):
+        opened = cli.run("record", "get", record, "--as", reader)
+        assert "x" * 60_000 in opened.out, opened.err
+
+
+@pytest.mark.parametrize(
+    ("reader", "limit"),
+    [
+        (None, "client.transport.RESPONSE_BYTES_MAX"),
+        ("hospital-a-doctor", "client.transport.RESPONSE_BYTES_MAX"),
+        ("hospital-a-doctor", "gateway.records.reading.WHOLE_BYTES_MAX"),
+    ],
+)
+def test_care_plan_is_shown_even_if_a_record_is_too_large_to_download(
+    cli: PatientCommands, monkeypatch: pytest.MonkeyPatch, reader: str | None, limit: str
+) -> None:
+    large = json.loads((SAMPLES / "care-plan.json").read_text()) | {"description": "x" * 60_000}
+    author = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
+    plan = cli.ok("careplan", "propose", cli.file("large", json.dumps(large)), *author)["plan"]
+    monkeypatch.setattr(limit, 50_000)
+    shown = cli.ok("careplan", "show", plan, "--as", reader or cli.patient)
+    assert (shown["version"], shown["document"]) == (1, None)
+
+
+def test_care_plan_is_shown_even_if_it_cites_a_record_that_is_not_json(
+    cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    author = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
+    plan = cli.ok("careplan", "propose", SAMPLES / "care-plan.json", *author)["plan"]
+    monkeypatch.setattr("cli.records.careplan.open_record", AsyncMock(return_value=b"%PDF\xff"))
     shown = cli.ok("careplan", "show", plan, "--as", cli.patient)
     assert (shown["version"], shown["document"]) == (1, None)
 
