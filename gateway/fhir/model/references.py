@@ -87,21 +87,17 @@ def conditional(reference: str) -> tuple[str, str] | None:
 def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
     """Yields (FHIRPath, text) for every `reference` string in `value`, whose own FHIRPath is
     `path`. Skips Bundle resources, because their references resolve only within them."""
-    match value:
-        case {"resourceType": "Bundle"}:
-            pass
-        case dict():
-            for name, member in value.items():
-                here = f"{path}.{name}" if path else name
-                if name == "reference" and isinstance(member, str):
-                    yield here, member
-                else:
-                    yield from references(member, here)
-        case list():
-            for index, item in enumerate(value):
-                yield from references(item, f"{path}[{index}]")
-        case _:
-            pass
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from references(item, f"{path}[{index}]")
+    elif isinstance(value, dict) and value.get("resourceType") != "Bundle":
+        prefix = f"{path}." if path else ""
+        for name, member in value.items():
+            # Most members are strings, and a write walks each resource several times.
+            if not isinstance(member, str):
+                yield from references(member, prefix + name)
+            elif name == "reference":
+                yield prefix + name, member
 
 
 def attachment_urls(value: Value) -> Iterator[str]:
