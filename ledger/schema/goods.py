@@ -87,7 +87,8 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
     or the German PZN. `group` is a code that interchangeable products share, such as one from
     RxNorm. `units` is the number of doses in a pack.
 
-    `intake` lets other members vouch for packs and lots that the manufacturer never commissioned.
+    `intake` lets other members bring in, from outside the consortium, packs and lots that the
+    manufacturer never commissioned.
 
     Sender: an administrator or service of a manufacturer.
     """
@@ -140,8 +141,8 @@ class ProductShare(Record, frozen=True, tag="product.share"):
 
 
 class EventContent(Record, frozen=True):
-    """A reference to an encrypted EPCIS event document and to the category key that encrypts it.
-    `ledger.ids.event_record` returns its record id."""
+    """A reference to an encrypted EPCIS event document, stored off the chain. `category` and
+    `epoch` identify its encryption key, and `ledger.ids.event_record` derives its record id."""
 
     category: CategoryId
     epoch: Unsigned
@@ -167,10 +168,11 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `transformation` (a hash of its id) describe one transformation together. A `binding` event must
     be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
     lists persistent dispositions and sensor alerts, sorted. `receiver` is a shipment's recipient,
-    and `tag` a dispensing's patient tag. `event` is the event's ledger key. An error declaration
-    copies the event that it reverses, and has its own ledger key in `declaration`.
+    and `tag` an opaque reference to the patient who got the goods. `event` is the event's ledger
+    key, a hash of its eventID. An error declaration copies the event that it reverses, and has its
+    own ledger key in `declaration`.
 
-    A `vouched` event is part of an intake, or a return, from a company outside the consortium, and
+    A `vouched` event reports goods delivered or returned by a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
     `due_ms` says when a shipment should arrive, instead of the consortium's default.
 
@@ -215,7 +217,7 @@ GoodsAction: TypeAlias = (
 
 
 RECENT_EVENTS_MAX: Final = 16
-"""The most event numbers in an item's or lot's entry. Older ones go into pages of this size."""
+"""How many recent event numbers an item's or lot's entry keeps, and the size of each older page."""
 HELD_BY_CUSTODIAN: Final = 1
 HELD_EXCURSION: Final = 2
 HELD_SUSPECT: Final = 4
@@ -315,7 +317,7 @@ class LotEntry(Record, frozen=True):
 
     `packaging` is a count that shows whether the lot consists of cases for other products. It is
     the number of events in which the manufacturer filled such cases or, if the lot came only from
-    outside the consortium, the number of cases that intakes filled.
+    outside the consortium, the number of such cases that arrived filled.
     """
 
     gtin: Gtin | None
@@ -442,7 +444,7 @@ class ContainerEntry(Record, frozen=True):
 
 
 class ImpliedEntry(Record, frozen=True):
-    """An implied step for one item or lot of an event, saved so that it can be reversed.
+    """What the ledger inferred about one item or lot of an event, saved so that it can be reversed.
 
     If `packed` is set, the ledger unpacked the item from that container, and the item inherited
     `inherited_ms` of time out of temperature range. If `packed` is None, the ledger left the item
@@ -457,8 +459,8 @@ class EmptiedEntry(Record, frozen=True):
     """A snapshot of a container at the time it was emptied.
 
     Emptying does not update the items that were inside. When such an item is next read, its
-    custodian, quality holds, time out of temperature range and number of dispensings (`uses`) come
-    from this entry. So does its `status`, if the container's was final, such as dispensed.
+    custodian, quality holds, time out of temperature range and count of times dispensed (`uses`)
+    come from this entry. So does its `status`, if the container's was final, such as dispensed.
     """
 
     custodian: MemberId
@@ -493,8 +495,8 @@ class OutcomeEntry(Record, frozen=True):
 
 
 class DispensingEntry(Record, frozen=True):
-    """The quantity of a lot that one event dispensed to a patient or exported. A pack counts even
-    if only part of it was dispensed."""
+    """The quantity of a lot that one event dispensed to a patient or shipped out of the consortium.
+    A pack counts even if only part of it was dispensed."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -598,7 +600,7 @@ PARTY: Final = Table("party/", PartyEntry, text("GLN"))
 PRODUCT: Final = Table("product/", ProductEntry, text("GTIN"))
 """Registered products."""
 PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary("organization"))
-"""The keys that hide products' serial numbers, sealed to each organization that may use them."""
+"""The secret keys with which serial numbers are hashed, encrypted for each permitted member."""
 LOT: Final = Table("lot/", LotEntry, text("class"))
 """Lots, and products without lots."""
 LOT_EXPIRY: Final = Table("lot-expiry/", NumberEntry, uint64("expiry") + text("class"))
@@ -612,9 +614,9 @@ EMPTIED: Final = Table("emptied/", EmptiedEntry, terminated("item") + uint32("ge
 HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") + uint32("page"))
 """Earlier events of an item or lot, in fixed-size pages."""
 HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("location"))
-"""The quantity of a lot at each location (see `ledger.supply.holdings`)."""
+"""The quantity of a lot at each stock location, such as at a member or in transit between two."""
 STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("class"))
-"""A copy of each member's holdings in hand, so that one range scan lists the member's stock."""
+"""A copy of the quantities that each member has in stock, so that one range scan lists them."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
 source. The head of each list is stored under the source and an empty lot name."""
@@ -633,34 +635,36 @@ EXPORT_RETURN: Final = Table(
 )
 """Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
-"""The quantity of a lot that each member has vouched for."""
+"""The quantity of a lot that each member has brought in from outside the consortium."""
 TAKEN_IN: Final = Table("taken-in/", Vouch, terminated("exporter") + uint64("time") + text("class"))
-"""Intakes of goods that a different member had exported, by that exporter, time and lot."""
+"""Goods that one member shipped out of the consortium and another brought back in, by the exporting
+member, time and lot."""
 SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
 """Shipments, by the number of their shipping event."""
 SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + uint64("shipment"))
-"""Open shipments, earliest deadline first."""
+"""Shipments that have not been completely received, earliest deadline first."""
 SHIPMENT_FROM: Final = Table(
     "shipment-from/", NumberEntry, terminated("sender") + uint64("shipment")
 )
 """Shipments that have not been completely received, by the member that shipped them."""
 SHIPMENT_TO: Final = Table("shipment-to/", NumberEntry, terminated("receiver") + uint64("shipment"))
-"""Open shipments, by receiver."""
+"""Shipments that have not been completely received, by receiver."""
 SHIPMENT_LOOSE: Final = Table(
     "shipment-loose/", LooseEntry, terminated("route") + terminated("class") + uint64("shipment")
 )
 """Quantities in transit without serial numbers or a container. Each is listed twice: by receiver,
 and by sender and receiver, so that canceling a shipment reads only that sender's entries."""
 UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + text("class"))
-"""The quantities of each lot that the ledger moved into a member's stock as an implied step, and
-for which the member may still send a late receiving event."""
+"""The quantities of each lot that the ledger moved into a member's stock because the member used
+them while they were still in transit. The member may yet send a late receiving event for them."""
 PACKED_IN: Final = Table("packed-in/", NumberEntry, terminated("class") + text("container"))
 """For each lot, the containers that directly contain some of it without serial numbers. Each entry
 is the number of the event that first packed the lot into that container."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
-"""The implied steps of each event, by item or lot, so that an error declaration can undo them."""
+"""What the ledger inferred from each event, such as an unreported unpacking, by item or lot. It is
+kept so that the event can be reversed."""
 EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )

@@ -36,7 +36,7 @@ MIXED_LOTS_MAX: Final = 64
 EVENT_LOTS_MAX: Final = 256
 """The maximum number of lots that one event moves."""
 EVENT_CONTAINERS_MAX: Final = 256
-"""The most containers that one event may update because their contents' quality holds change."""
+"""An event is rejected if changing its goods' quality holds updates more containers than this."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_NUMBER_CHARACTERS_MAX: Final = 60
@@ -58,7 +58,7 @@ ItemClass = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE
 
 _LOT_NAME_MAX: Final = len("01/09521141012345/10/") + LOT_NUMBER_CHARACTERS_MAX
 LotName = Annotated[str, Meta(min_length=1, max_length=_LOT_NAME_MAX, pattern=_PRINTABLE)]
-"""The identifier of a lot, or of a product without lots, for which goods can be commissioned."""
+"""The identifier of a lot (`01/GTIN/10/LOT`), or of a product that has no lots (`01/GTIN`)."""
 
 ItemOrEmpty = Annotated[str, Meta(max_length=160, pattern=r"^[!-~]*\Z")]
 Unit = Annotated[str, Meta(max_length=3, pattern=r"^[A-Z0-9]*\Z")]
@@ -86,7 +86,7 @@ SupplyId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 DispenseTag = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 """An opaque tag on a dispensing event. Only the dispensing site can match it to a patient."""
 NO_PATIENT: Final = bytes(16)
-"""The tag of a dispensing that names no patient, such as stock for a ward."""
+"""The `DispenseTag` of goods dispensed to no particular patient, such as stock for a ward."""
 
 EventKind = Literal["object", "aggregation", "transaction", "transformation", "association"]
 EventAction = Literal["ADD", "OBSERVE", "DELETE"]

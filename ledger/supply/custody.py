@@ -45,8 +45,8 @@ ORDER: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "excursion",
 """Quality holds from most to least serious. The most serious one determines the rejection code."""
 
 Origin = tuple[str | None, ...] | None
-"""The members that brought goods in from outside the consortium or had exported them earlier, or
-None if the ledger cannot tell. An element is None if there was no such exporter."""
+"""Where goods came from: the member that brought them in from outside the consortium, then any
+member that had shipped them out earlier (or None). None instead of a tuple means unknown."""
 
 
 class Custody(NamedTuple):
@@ -79,7 +79,7 @@ class Custody(NamedTuple):
 
     @property
     def status(self) -> Status:
-        """The item's status. An active item has the status of its outermost container."""
+        """The item's own status or, if that is `active`, the status of its outermost container."""
         return self.entry.status if self.entry.status != "active" else self.outer.status
 
 
@@ -101,9 +101,9 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
 
 
 def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
-    """Returns an item's `entry`, corrected if the container in `packed` was emptied after the item
-    was packed. The item is then unpacked and inherits the container's custodian, quality holds and
-    time out of temperature range."""
+    """Returns an item's `entry`, brought up to date if its container, named in `packed`, has been
+    emptied since the item was packed. The item is then unpacked and inherits the container's
+    custodian, quality holds and time out of temperature range."""
     if container_of(state, packed.container).generation == packed.generation:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.generation)
@@ -181,20 +181,21 @@ def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
 
 
 def origin_of(entry: ItemEntry) -> Origin:
-    """Returns an item's *origin*: the member that brought it in from outside the consortium, and
-    the member that had exported it earlier, if any. Empty if it did not come from outside."""
+    """Returns (member that brought the item in from outside the consortium, member that had shipped
+    it out earlier or None). Returns an empty tuple if the item did not come from outside."""
     return () if entry.vouch is None else (entry.vouch.member, entry.vouch.exporter)
 
 
 def origin_at(state: EntryReader, item_class: str, member: str) -> Origin:
     """Returns who brought a member's unserialized goods of a lot in from outside the consortium:
-    `(member,)` if that member vouched for some of the lot, or else None for unknown."""
+    `(member,)` if that member itself brought in some of the lot, or else None for unknown."""
     return None if VOUCHED.get(state, item_class, member) is None else (member,)
 
 
 def is_held_by(recalled: Recalled, origin: Origin) -> bool:
-    """Returns True if the recall `recalled` blocks goods that the members in `origin` brought into
-    the consortium. A recall blocks all goods unless it is limited to one member's intakes."""
+    """Returns True if the recall `recalled` blocks goods that the members in `origin` brought in
+    from outside the consortium. A recall blocks all goods of a lot unless it is limited to those
+    that one member brought in."""
     if recalled.voucher is None:
         return True
     return recalled.sole if origin is None else recalled.voucher in origin
@@ -205,9 +206,9 @@ def class_holds(
 ) -> ClassHolds:
     """Collects the expiry, recalls and quality holds that apply to goods of a lot.
 
-    `origin` lists the members that brought the goods in from outside the consortium, because some
-    recalls apply only to those goods. A quarantine that `member` placed on its own stock is
-    included.
+    `origin` lists the members that brought the goods in from outside the consortium, because a
+    recall may cover only one importer's goods. A quarantine that `member` placed on its own stock
+    is included.
     """
     lot, product = lot_of(state, item_class), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
@@ -238,8 +239,8 @@ def holds_of_class(
     state: EntryReader, item_class: str, now_ms: int, origin: Origin = None, member: str = ""
 ) -> tuple[Hold, ...]:
     """Returns the quality holds on a lot or on `member`'s stock of it, most serious first. `origin`
-    lists the members that vouched for the goods, as a recall may cover only one member's
-    intakes."""
+    lists the members that brought the goods in from outside the consortium, because a recall may
+    cover only one importer's goods."""
     found = class_holds(state, item_class, origin, member)
     expired = found.expires_ms is not None and found.expires_ms <= now_ms
     return holds_in(found.bits, recalled=bool(found.recalls), expired=expired)

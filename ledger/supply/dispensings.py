@@ -2,8 +2,8 @@
 
 A recall uses it to find patients, whether the goods were tracked by serial number, by amount or
 inside a container. Each event has an opaque patient tag that only the dispensing member can match
-to a patient (invariant 14 of docs/ledger.md). Exports have an index of the same form, with which a
-recall finds customers outside the consortium.
+to a patient (invariant 14 of docs/ledger.md). Shipments out of the consortium have an index of the
+same form, with which a recall finds outside customers.
 """
 
 from ledger.schema.goods import (
@@ -21,10 +21,11 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Indexes the current event as a dispensing or export of every lot in `given`, for recalls.
+    """Lists the current event under each lot in `given`, the goods that it gave to a patient or
+    shipped out of the consortium, so that a recall finds the recipient.
 
-    `given` is empty if the event dispensed a container with unknown contents. The event is then
-    indexed under `ANY_GOODS`, which every recall searches.
+    If `given` is empty (a container with unknown contents), the event is listed under the wildcard
+    `ANY_GOODS`, which every recall searches.
     """
     for content in given.contents() or (Content(ANY_GOODS, 1, None),):
         entry = DispensingEntry(content.pieces, content.amount)
@@ -32,7 +33,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
-    """Removes the reversed event `number` as a dispensing or export of the lots in `given`."""
+    """Undoes `add_dispensing` for the reversed event `number`, whose goods are in `given`."""
     index = EXPORT if context.rule.effect == "ship" else DISPENSING
     # A non-binding event may have named goods that were commissioned only later.
     for item_class in (*given.classes(), *map(wider_class, given.classes()), ANY_GOODS):

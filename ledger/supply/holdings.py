@@ -33,8 +33,8 @@ _USED: Final[tuple[Status, ...]] = ("dispensed", "administered", "consumed")
 _SUPPLIERS: Final[tuple[Role, ...]] = ("manufacturer", "wholesaler")
 
 HOLDINGS_READ_MAX: Final = 1_024
-"""The most holdings of a lot or product that the ledger reads to find one member's goods. Any
-further holdings are ignored."""
+"""A search for one member's goods of a lot or product reads at most this many (lot, location)
+entries, and ignores the rest."""
 
 NOWHERE: Final = None
 """The placeholder stock location from which newly commissioned goods are moved."""
@@ -69,7 +69,7 @@ def loose_at(state: EntryReader, item_class: str, location: str) -> int:
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
-    """Returns the holdings of a lot or product that `member` has, is sending or is to receive."""
+    """Returns the quantities of a lot or product that `member` has, is sending or is to receive."""
     prefix = HOLDING.prefix_for(item_class)
     found = state.scan(prefix[:-1] if is_product(item_class) else prefix, HOLDING)
     places = ((parts_of(key.rpartition(b"\0")[2].decode()), entry) for key, entry in found)
@@ -111,12 +111,12 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
 
 def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status, int]) -> int:
     """Records packs that a member used without giving serial numbers, and returns the change in its
-    usage. `given` is keyed by "dispensed" and "administered". All figures are in millionths.
+    usage. `given` maps "dispensed" and "administered" to quantities. All are millionths of a pack.
 
     One pack can be reported twice: as dispensed with its serial number, and as administered without
-    it, or the other way around. To count it once, the packs reported with serial numbers under one
-    status are subtracted from those reported without under the other. The count is capped at the
-    packs that, according to the ledger, the member still has or has written off.
+    it. To count it once, packs dispensed with serial numbers are subtracted from those administered
+    without. The same is done with the two statuses swapped, and the larger result counts. It is
+    capped at the packs that, according to the ledger, the member still has or has written off.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -153,7 +153,8 @@ class Moves:
         """The packs dispensed without serial numbers, in millionths, by lot and status."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
-        """Moves the serialized items and packed amounts in `tally` between two stock locations."""
+        """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
+        without serial numbers must be inside containers (otherwise, see `move_loose`)."""
         for location, sign in ((source, -1), (target, 1)):
             if tally.blocked and location is not None and parts_of(location)[0] == location:
                 self._blocked.append((location, tally.blocked, sign))
@@ -254,9 +255,9 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Advances the usage figures to today for each (lot, location) key of `left`, the stock
-        after the event. Call it before saving that stock, because the figures record on which past
-        days the member had usable goods, and only the old stock shows that."""
+        """Advances the daily usage totals to today for each (lot, location) key of `left`, the
+        stock after the event. Call it before saving that stock, because the totals also record on
+        which past days the member had usable goods, and only the old stock shows that."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):

@@ -9,7 +9,7 @@ from typing import Final
 from ledger.schema.supply_fields import ItemGroup
 
 ANY_GOODS: Final = "*"
-"""The class of goods whose product is unknown. It sorts before all products and lots."""
+"""A wildcard name for goods whose product is unknown. It sorts before all products and lots."""
 _GTIN: Final = "01/"
 _LOT: Final = "/10/"
 _PRODUCT_LENGTH: Final = len(_GTIN) + 14
@@ -26,7 +26,7 @@ def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
 
 
 def gtin_of(name: str) -> str | None:
-    """Returns the GTIN of a pack, lot or product, or None for a logistic unit or an asset."""
+    """Returns the GTIN of a pack, lot or product, or None for anything else, such as a pallet."""
     gtin = name[len(_GTIN) : _PRODUCT_LENGTH]
     if not name.startswith(_GTIN) or len(gtin) != 14 or not (gtin.isascii() and gtin.isdigit()):
         return None
@@ -63,8 +63,8 @@ def product_name(gtin: str) -> str:
 
 
 def wider_class(name: str) -> str:
-    """Returns the product that a pack or lot belongs to, or `ANY_GOODS` for a name without a GTIN.
-    A dispensing event whose lot is unknown is indexed under this name, so that recalls find it."""
+    """Returns the product that a pack or lot belongs to, or the wildcard `*` if it has no GTIN. A
+    dispensing event whose lot is unknown is indexed under this name, so that recalls find it."""
     return ANY_GOODS if gtin_of(name) is None else name[:_PRODUCT_LENGTH]
 
 

@@ -1,4 +1,4 @@
-"""The rule for notices: needs, offers and shortages."""
+"""The rule for notices, in which members announce that they need, offer or are short of goods."""
 
 from itertools import islice
 from typing import Final
@@ -15,12 +15,12 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.usage import measures
 
 LOTS_CHECKED_MAX: Final = 64
-"""The most lots of a product that are checked for usable goods when a member offers it. If the
-member has more lots, the offer is accepted anyway."""
+"""When a member offers a product to others, at most this many of its lots are checked for usable
+goods. If the member has more lots, the offer is accepted anyway."""
 
 
 def post(request: Request, action: NoticePost) -> None:
-    """Posts, replaces or ends the organization's notice of one kind about a lot or product."""
+    """Posts, replaces or ends an organization's need, offer or shortage notice for some goods."""
     state, subject, now_ms = request.state, action.subject, request.block.timestamp_ms
     key = (subject, action.kind, request.member)
     if action.until_ms is None:

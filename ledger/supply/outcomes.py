@@ -6,8 +6,9 @@ links of their own, so that a product recall need not visit every lot that ever 
 
 An output without a GTIN, such as an infusion bag mixed by a pharmacy, gets a generated lot name,
 `made/…`. A transformation that spans several events gets a placeholder lot, which links its inputs
-to its outputs. If a manufacturer or an intake packs lots into cases that have a lot of their own,
-the packed lots can count as outcomes of that lot (`ledger.supply.events.packing.link_packaging`).
+to its outputs. If goods are packed into cases that have a lot of their own, the packed lots can
+count as outcomes of the cases' lot, so that recalling the cases reaches their contents
+(`ledger.supply.events.packing.link_packaging`).
 """
 
 from collections import deque

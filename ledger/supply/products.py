@@ -41,8 +41,9 @@ def check_prefix(state: EntryReader, member: str, name: str, field: str = "") ->
 
 
 def party_at(state: EntryReader, gln: str) -> PartyEntry | None:
-    """Returns the registration of a Global Location Number, or None if there is none or its owner
-    has lost the company prefix since. A number transferred to its owner needs no prefix."""
+    """Returns the registration of a Global Location Number, or None if it has no valid one. A
+    registration is valid while its owner holds the GS1 company prefix that `gln` starts with. If
+    the owner acquired `gln` by transfer, it is valid regardless of the prefix."""
     entry = PARTY.get(state, gln)
     if entry is None or entry.is_assigned:
         return entry
@@ -68,8 +69,8 @@ def register_party(request: Request, action: PartyRegister) -> None:
 
 
 def register_product(request: Request, action: ProductRegister) -> None:
-    """Registers a GTIN to the sender's organization, which must be a manufacturer, or replaces its
-    registration. The product then keeps its quality holds, recalls and product key."""
+    """Registers a GTIN to the sender's organization, which must be a manufacturer. Registering it
+    again keeps its quality holds, its recalls and the key that hides its serial numbers."""
     organization, known = request.member, PRODUCT.get(request.state, action.gtin)
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
@@ -99,7 +100,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
     """Passes the key that hides a product's serial numbers to its new manufacturer, the sender.
 
-    The sender must already have a sealed copy of the key. Returns that copy's attachment hash.
+    The sender must already have an encrypted copy of the key. Returns that copy's attachment hash.
     `seals` is the hash of the `previous` manufacturer's copy, which that manufacturer keeps.
     """
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))

@@ -22,13 +22,14 @@ PIECE: Final = 1_000_000
 COUNT_MAX: Final = (1 << 63) - 1
 _ALL_DAYS: Final = (1 << USAGE_DAYS) - 1
 _LOTS_READ_MAX: Final = 64
-"""A member with more lots of a product than this is assumed to have usable stock of it."""
+"""The check of whether a member has usable stock of a product gives up if it has more lots than
+this, and assumes that it does."""
 
 
 @dataclass(slots=True)
 class Flow:
-    """One event's change to a member's usage figures for a product (`UsageEntry`). `used` is
-    negative for a return or a correction."""
+    """One event's change to a member's figures for a product: its number of `lots` in stock, and
+    the quantities `used` and `incoming`. `used` is negative for a return or a correction."""
 
     lots: int = 0
     used: int = 0
@@ -36,8 +37,8 @@ class Flow:
 
 
 def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
-    """Combines `pieces` packs and `count` millionths of `unit` into a mapping from each unit to its
-    quantity in millionths. Packs have the unit ""."""
+    """Returns a mapping from unit to quantity (in millionths) for `pieces` packs plus `count`
+    millionths of `unit`. Packs have the unit ""."""
     found = {"": pieces * PIECE} if pieces else {}
     if count:
         found[unit] = found.get(unit, 0) + count
@@ -45,7 +46,7 @@ def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
 
 
 def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[str, int, int]]:
-    """Returns (unit, total, usable) for each unit in a holding, with quantities in millionths.
+    """Returns (unit, total, usable), in millionths, for each unit in a lot's stock at one location.
 
     `usable` excludes unpacked amounts that are on quality hold, and the `blocked` goods, which are
     items and containers on hold. A hold on the whole lot does not reduce it.
@@ -65,10 +66,10 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
 
 
 def usable_until(state: EntryReader, member: str, lot: str) -> int:
-    """Returns when (UTC ms) a member's stock of a lot expires or was recalled, or `COUNT_MAX`.
+    """Returns the time (UTC ms) at which a member's stock of a lot expires or was first recalled.
 
-    Returns 0 if the lot has any other quality hold, because the ledger does not store on the lot
-    when that hold began.
+    Returns `COUNT_MAX` for never. Returns 0 if the lot has any other quality hold, because the
+    lot's entry does not say when that hold began.
     """
     found = class_holds(state, lot, origin_at(state, lot, member), member)
     recalls = [RECALL.get(state, each.recall) for each in found.recalls]
@@ -77,7 +78,7 @@ def usable_until(state: EntryReader, member: str, lot: str) -> int:
 
 
 def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
-    """Returns a copy of a usage entry with its 28-day window moved forward to the day of `now_ms`.
+    """Returns a copy of `entry`, a product's 28 days of usage, advanced to the day of `now_ms`.
 
     The stock is assumed to be unchanged since the entry was written, and at least partly usable
     until `usable_until_ms`.

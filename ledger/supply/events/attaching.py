@@ -42,7 +42,8 @@ def attach(context: EventContext) -> None:
 
 
 def detach(context: EventContext) -> None:
-    """Detaches from the event's parent item the devices and assets listed, or all if none is."""
+    """Detaches the listed devices and assets from the event's parent item. If the event lists none,
+    detaches all of them."""
     action, parent = context.action, parent_of(context)
     if action.items or action.quantities or not _owns(context):
         unpack_named(context)
@@ -79,8 +80,8 @@ def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalI
 
 
 def _release(context: EventContext, parent: str) -> None:
-    """Checks the item `parent` for a gap in its readings, and adds the event to its history. An
-    organization may detach its own devices, so custody is not checked."""
+    """Prepares to detach an organization's own sensors from the item `parent`, which needs no
+    custody. Checks for a gap in its readings, and adds the event to its history."""
     check_reporting_gap(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 

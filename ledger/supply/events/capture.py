@@ -55,7 +55,7 @@ _NOTHING: Final = NumberEntry(0)
 
 
 def capture(request: Request, action: SupplyCapture) -> None:
-    """Records an EPCIS event on the ledger and, if it is binding, updates the goods it lists."""
+    """Records an EPCIS event and, unless it is record-only (non-binding), updates its goods."""
     organization = request.member
     _check_content(request, action)
     number = (EVENT_COUNT.get(request.state) or _NOTHING).number + 1
@@ -78,8 +78,8 @@ def capture(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
-    """Rejects an EPCIS event unless its document is encrypted with its organization's current
-    category key."""
+    """Rejects an EPCIS event unless its document is encrypted with the organization's current key
+    for the document's category."""
     content = action.content
     category = CATEGORY.get(request.state, request.author, content.category, request.author)
     if category is None:
@@ -100,7 +100,8 @@ def _check_new(context: EventContext) -> None:
 
 
 def _is_captured_elsewhere(context: EventContext) -> bool:
-    """Returns True if another organization has captured the same binding event."""
+    """Returns True if another organization has already submitted an event with the same ID and
+    content, which was applied to the state (as a binding event) and has not been reversed."""
     state, facts = context.state, facts_of(context.action)
     for _, found in state.scan(EVENT_NUMBER.prefix_for(_own_key(context.action)), EVENT_NUMBER):
         entry = EVENT.get(state, found.number)

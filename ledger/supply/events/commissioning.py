@@ -2,9 +2,10 @@
 
 Only the manufacturer of a GTIN can commission its packs. A container or asset with a GS1 key must
 first be commissioned by the holder of the company prefix. After it is decommissioned, any member
-can commission it again, and it keeps its quality holds and its time out of temperature range. In an
-intake (`ledger.supply.events.vouching`), a member vouches for goods and commissions them itself.
-If the product's manufacturer is a member, it must have allowed that.
+can commission it again, and it keeps its quality holds and its time out of temperature range. A
+member that brings goods in from outside the consortium commissions them itself
+(`ledger.supply.events.vouching`). If the product's manufacturer is a member, it must have allowed
+that.
 """
 
 from typing import Final
@@ -299,7 +300,7 @@ class _Commissioner:
 
     def _open(self, item_class: str, field: str = "") -> LotEntry:
         """Loads or creates the entry of a lot that the event commissions, and sets its expiry date.
-        Rejects the event unless it comes from the manufacturer or is an intake."""
+        Only the manufacturer may do so, unless the goods come from outside the consortium."""
         opened = self._lots.get(item_class)
         if opened is not None:
             return opened
@@ -327,8 +328,8 @@ class _Commissioner:
         return lot
 
     def _check_intake(self, item_class: str, field: str = "") -> None:
-        """Rejects an intake of new goods of a lot if the manufacturer has commissioned that lot
-        itself, or does not allow intakes of the product."""
+        """Rejects new goods from outside the consortium (an intake) if the manufacturer has
+        commissioned their lot itself, or does not let others bring in the product."""
         product = product_of(self._context.state, item_class)
         if self._lots[item_class].from_manufacturer:
             raise Rejected("supply.not_manufacturer", field)

@@ -160,9 +160,9 @@ class EventContext:
         return guarded
 
     def each_subject(self, touch: Callable[[str], None]) -> None:
-        """Calls the function `touch` for the event's parent container or, if it has none, for each
-        item. With a parent, the listed items must be inside it, and the event is just added to
-        their histories."""
+        """Calls the function `touch` with the event's parent container or, if it has none, with
+        each item. If there is a parent, the listed items must be inside it. They are not passed to
+        `touch`, and only get the event added to their histories."""
         parent = self.action.parent
         if parent is None:
             self.each(self.action.items, "items", touch)
@@ -257,7 +257,7 @@ class EventContext:
 
     def is_inside_parent(self, quantity: ClassQuantity) -> bool:
         """Returns True if the event names a parent container that holds at least `quantity`.
-        Returns False if the ledger is skipping that container for this event."""
+        Returns False if the event leaves that container unchanged (see `EventContext.skipped`)."""
         parent = self.action.parent
         if parent is None or parent in self.skipped:
             return False
@@ -265,8 +265,8 @@ class EventContext:
         return inside.get(quantity.item_class, 0) >= millionths(quantity.amount)
 
     def save_container(self, item: str, container: ContainerEntry) -> None:
-        """Saves the entry of the container `item`. Also indexes the container under each lot of
-        which it directly holds goods without serial numbers."""
+        """Saves `container` as the contents of `item`. Also updates the index that finds, for each
+        lot, the containers that directly hold some of it without serial numbers."""
         before, after = Tally(self.container(item).loose).amounts, Tally(container.loose).amounts
         for lot in before | after:
             if (lot in before) != (lot in after):
@@ -349,8 +349,8 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """True if the event may ship goods on quality hold, because it is part of an intake or
-        marks its goods as returned or unsellable. The goods stay on hold after arrival."""
+        """True if the event may ship goods on quality hold, because they come from outside the
+        consortium or are marked as returned or unsellable. They stay on hold after arrival."""
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

@@ -15,7 +15,7 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 
 def facts_of(action: SupplyCapture) -> bytes:
-    """Returns the hash of an event's content, which its error declaration must repeat. The hash
+    """Returns the hash of an event's content, which an event that reverses it must match. The hash
     omits the ids, the encrypted document, the product names and the shipment's due time."""
     # This hash is stored with the event. Changing the fields or encoding of `SupplyCapture` would
     # make all earlier events irreversible.

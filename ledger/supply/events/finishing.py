@@ -2,8 +2,9 @@
 
 The *final* statuses are dispensed, administered, destroyed, exported, decommissioned and consumed.
 They also apply to the item's contents (invariant 13 of docs/ledger.md). Such an item moves again
-only after an error declaration, a return (`ledger.supply.events.restocking`) or, if exported, an
-intake. A partially dispensed item stays active until it gets a final status, but cannot be sold.
+only if the event is reversed, or the item is returned (`ledger.supply.events.restocking`) or
+brought back into the consortium. A partially dispensed item stays active until it gets a final
+status, but cannot be sold.
 """
 
 from typing import Final
@@ -89,8 +90,8 @@ def _by_lot(context: EventContext) -> Tally:
 
 
 def _use_by_lot(context: EventContext, sign: int) -> None:
-    """Adds packs that the event dispenses without serial numbers to the member's usage figures, or
-    subtracts them if `sign` is -1."""
+    """Adds packs that the event dispenses without serial numbers to the member's daily usage
+    totals, or subtracts them if `sign` is -1."""
     given = _by_lot(context)
     for lot, count in given.amounts.items():
         if not given.units[lot]:
@@ -98,8 +99,8 @@ def _use_by_lot(context: EventContext, sign: int) -> None:
 
 
 def index_non_binding(context: EventContext) -> None:
-    """Indexes a non-binding dispensing or export event, which changes no stock, so that a recall
-    still finds the patient or customer."""
+    """Indexes a record-only (non-binding) event that dispenses goods or ships them out of the
+    consortium. It changes no stock, but a recall must still find the patient or customer."""
     if _is_indexed(context):
         given = _stated(context)
         context.check_lots(len(given.classes()))
@@ -107,7 +108,7 @@ def index_non_binding(context: EventContext) -> None:
 
 
 def reverse_non_binding(context: EventContext, number: int) -> None:
-    """Removes the reversed non-binding event `number` from the dispensing index."""
+    """Undoes `index_non_binding` for the record-only event `number`, which is being reversed."""
     if _is_indexed(context):
         remove_dispensing(context, number, _stated(context))
 
@@ -118,7 +119,7 @@ def _is_indexed(context: EventContext) -> bool:
 
 
 def _stated(context: EventContext) -> Tally:
-    """Returns the goods that a non-binding event lists, by lot.
+    """Returns the goods that a record-only (non-binding) event lists, by lot.
 
     Unknown goods are counted under their product, or under `ANY_GOODS` if they have no GTIN, so
     that every recall that may concern them finds the event.

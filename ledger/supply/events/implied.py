@@ -52,8 +52,8 @@ looks for them in at most this many containers."""
 
 
 def imply(context: EventContext) -> None:
-    """Performs the unpacking and receiving that a binding event implies but that were never
-    reported. Records these steps, so that an error declaration can reverse them."""
+    """Performs any unpacking and receiving that must have preceded the event but was never
+    reported. Records these steps, so that they are known if the event is later reversed."""
     if _may_imply(context):
         _Steps(context).perform()
     for index, quantity in enumerate(context.action.quantities):
@@ -87,10 +87,10 @@ def is_repeat(context: EventContext) -> bool:
 
 
 def load_steps(context: EventContext, number: int) -> dict[str, list[str]]:
-    """Loads the implied steps of event `number`, for the error declaration that reverses it.
+    """Loads what the ledger inferred from event `number`, so that the event can be reversed.
 
     Tells `context` to skip the goods on which that event had no effect. Returns a mapping from each
-    container to the items that the implied steps unpacked from it.
+    container to the items that the ledger implicitly unpacked from it.
     """
     picked: dict[str, list[str]] = {}
     classes = [each.item_class for each in context.action.quantities]
@@ -130,7 +130,7 @@ def _subjects(context: EventContext) -> list[str]:
 
 
 class _Steps:
-    """Finds and performs the implied steps for the items of one event."""
+    """Finds and performs the unreported unpacking and receiving that one event's items need."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -160,15 +160,15 @@ class _Steps:
         self._receive()
 
     def fetch(self, found: Custody) -> None:
-        """Unpacks and receives the container `found` as an implied step, because the event needs
-        goods inside it without listing the container itself."""
+        """Unpacks and receives the container `found`, although no event reported that, because the
+        current event needs goods inside it."""
         self._plan(found)
         self._pick({found.item: None})
         self._receive()
 
     def _unusual(self, items: Iterable[str]) -> list[Custody]:
-        """Returns the custody of those `items` that may have to be unpacked or received before the
-        event applies, or about which the event may only repeat what the ledger knows."""
+        """Returns the custody records of the `items` that need a closer look: they may have to be
+        unpacked or received first, or the event may say nothing new about them."""
         state, member = self._context.state, self._context.organization
         may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
         found = []
@@ -262,7 +262,7 @@ class _Steps:
             context.touch_containers(found.containers)
 
     def _pick(self, subjects: dict[str, None]) -> None:
-        """Performs the planned implied unpacking. If that empties a container in transit that the
+        """Unpacks the items that `_plan` selected. If that empties a container in transit that the
         event does not list in `subjects`, also receives it, so that its shipment can close."""
         context = self._context
         for container, items in self._picked.items():
@@ -299,8 +299,8 @@ class _Steps:
 
 
 class _Amounts:
-    """Performs implied steps for goods without serial numbers: unpacks and receives as much as an
-    event needs."""
+    """Unpacks and receives as many goods without serial numbers as an event needs, if the member
+    did not report those steps."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context

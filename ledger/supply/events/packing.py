@@ -66,11 +66,12 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
 
     The case's lot is linked to the lots inside, so that a recall of the cases reaches their
     contents. A manufacturer's event links only its own products, or it could recall any lot by
-    packing one pack of it. An intake links only packs of the same product as the case.
+    packing one pack of it. An intake from outside the consortium links only packs of the same
+    product as the case.
 
     The case's lot is also marked as packaging, which removes that lot from every member's stock
     figures. So that this cannot hide others' stock, an intake sets the mark only if the member
-    vouched for the case and fills it for the first time (`is_new`).
+    itself brought the case in and fills it for the first time (`is_new`).
 
     A `change` of 1 adds the links and the mark, and -1 removes them.
     """
@@ -212,7 +213,8 @@ class Unpacker:
         self._held = self._container.held
 
     def take(self, item: str) -> None:
-        """Unpacks one item, which inherits the container's quality holds and time out of range."""
+        """Unpacks one item, which inherits the container's quality holds and its time out of
+        temperature range."""
         context, parent = self._context, self._entry
         entry = context.find(item)
         packed = entry.packed
@@ -307,7 +309,8 @@ class Unpacker:
             context.moves.hold(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:
-        """Saves the container. If it is empty and has no lot, lifts its hold for an excursion."""
+        """Saves the container. If it is now empty and is not itself a product with a lot, lifts any
+        quality hold caused by a temperature excursion."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
             EXCURSION.put(context.state, self._parent, entry=None)

@@ -154,8 +154,8 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if implied steps have already received `count` millionths of a unit of the
-        lot in `quantity`. The event is then a late report of that arrival, and is noted as such."""
+        """Returns True if the ledger has already inferred the arrival of `count` millionths of a
+        unit of the lot in `quantity`. The event is then noted as a late report of that arrival."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False

@@ -1,8 +1,8 @@
-"""Takes goods back into stock that a member dispensed, wrote off or exported.
+"""Restocks goods that a member dispensed, wrote off or shipped out of the consortium.
 
 The event has business step `receiving` and disposition `returned`. A member gets back at most what
-left its own stock in these ways (invariants 10 and 13 of docs/ledger.md). A patient who was given
-the goods stays in the dispensing index, and a dispensed pack counts as used, so it cannot be sold.
+left its own stock in these ways (invariants 10 and 13 of docs/ledger.md). A recall still finds a
+patient who was given the goods, and a dispensed pack counts as used, so it cannot be sold.
 """
 
 from typing import Final
@@ -18,8 +18,8 @@ from ledger.supply.holdings import ended, loose_at
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
-"""When unserialized goods are returned within an organization, they are deducted from its totals
-for these final statuses, in this order."""
+"""When goods without serial numbers are returned within an organization, they are deducted from its
+totals of goods with these statuses, in this order."""
 _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
 """When a stock count finds extra goods, they are deducted from the member's totals for these final
 statuses, starting with the one most likely to have been recorded in error."""
@@ -58,8 +58,8 @@ class Restock:
         context.write(item, replace(entry, status="active", uses=uses))
 
     def take_amount(self, item_class: str, wanted: int, unit: str) -> int:
-        """Puts up to `wanted` millionths of `unit` back in stock, from the goods of a lot that the
-        member dispensed, wrote off or exported. Returns the amount put back."""
+        """Restocks up to `wanted` millionths of `unit` of a lot, from what the member dispensed,
+        wrote off or shipped out of the consortium. Returns the amount restocked."""
         context, found = self._context, 0
         for status in self._order:
             source = ended(context.organization, status)
@@ -75,7 +75,7 @@ class Restock:
         return found
 
     def close(self) -> None:
-        """Moves the returned items from their final status back into the member's stock."""
+        """Moves the returned items from totals such as `dispensed` back into the member's stock."""
         context = self._context
         for status, tally in self._carried.items():
             context.moves.carry(tally, ended(context.organization, status), context.organization)

@@ -1,7 +1,8 @@
 """Shipping: puts goods in transit from one member to another (invariant 8 of docs/ledger.md).
 
 Custody never passes by timeout; an overdue shipment only raises an alert. Only an outermost
-container or an unpacked item can be shipped, and its contents move with it without any writes.
+container or an unpacked item can be shipped, and its contents move with it, although their own
+state entries are not updated.
 """
 
 from typing import Final

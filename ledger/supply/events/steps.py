@@ -1,4 +1,4 @@
-"""Maps each EPCIS business step to its effect on the ledger and to who may capture it.
+"""Maps each EPCIS business step to its effect on the ledger and to who may submit it.
 
 Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2), without URI
 prefixes. The first matching row of `TABLE` applies; an event that matches none is an observation by
@@ -139,7 +139,8 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
-"""The kinds of event that an intake allows besides returns. It may ship only to its own member."""
+"""The kinds of event, besides returns, that a file from a supplier outside the consortium may
+contain. Its shipping events must be addressed to the member that submits the file."""
 
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
@@ -149,7 +150,7 @@ SURPLUS: Final = "mismatch_quantity"
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
-    """Returns the rule that matches an event's type, action, business step and dispositions."""
+    """Returns the event's effect and who may submit it, from the first matching row of `TABLE`."""
     terms = (event.disposition, *event.conditions)
     for row in TABLE:
         if (

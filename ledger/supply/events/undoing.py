@@ -40,7 +40,7 @@ of each of those items."""
 def undo(context: EventContext) -> int | None:
     """Reverses the event that an error declaration refers to, and returns that event's number.
 
-    If there is no such event, rejects a binding declaration, and returns None for any other.
+    If there is no such event, raises `Rejected`, or returns None for a record-only declaration.
     """
     action = context.action
     number = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)

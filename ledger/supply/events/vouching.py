@@ -1,7 +1,7 @@
-"""Intake: a member vouches for goods that reach it from outside the consortium.
+"""Intake: a member records goods from outside the consortium, and takes responsibility for them.
 
-An intake brings in goods that the ledger has never seen, and goods that a member exported. It never
-takes anything from a member (invariant 7 of docs/ledger.md).
+An intake brings in goods that the ledger has never seen, or that a member shipped out of the
+consortium. It never takes anything from a member (invariant 7 of docs/ledger.md).
 """
 
 from hashlib import sha256
@@ -45,7 +45,7 @@ def check_intake(context: EventContext) -> None:
 
 
 def check_label(context: EventContext, item: str) -> None:
-    """Rejects an intake of a new container whose GS1 key has another member's company prefix."""
+    """Rejects a new container from outside the consortium if it has another member's GS1 prefix."""
     if context.foreign_prefixes is None:
         context.foreign_prefixes = prefixes_of_others(context.state, context.organization)
     has_key = not is_under(item, ())
@@ -79,8 +79,8 @@ def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
 
 
 def take_exported(context: EventContext, item: str, found: Custody) -> None:
-    """Makes an exported item active again when an intake brings it back into the consortium.
-    Custody passes from the exporter, named in `found`, to the event's organization."""
+    """Puts an item back in stock when it returns after being shipped out of the consortium. Custody
+    passes from the exporter, named in `found`, to the event's organization."""
     exporter = found.custodian
     for container in (*reversed(found.containers), item):
         _break_up(context, container, exporter)
@@ -95,8 +95,8 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
 
 
 def _break_up(context: EventContext, item: str, exporter: str) -> None:
-    """Empties an exported container when an intake brings it, or an item in it, back in. The
-    contents stay exported, so that nothing comes back that the member did not vouch for."""
+    """Empties a container that was shipped out of the consortium, when it or an item in it comes
+    back. The contents stay `exported`, so that only goods that the member lists come back."""
     entry, container = context.known(item), context.container(item)
     if not container.children and not container.loose:
         return
@@ -111,8 +111,9 @@ def _break_up(context: EventContext, item: str, exporter: str) -> None:
 
 
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
-    """Matches an intake of `quantity` with unpacked goods of the same lot that members exported,
-    and moves those into stock. Returns the unmatched rest, in millionths of a unit."""
+    """Matches `quantity`, which arrives from outside the consortium, with unpacked goods of its lot
+    that members shipped out earlier, and moves those into stock. Returns the unmatched rest, in
+    millionths of a unit."""
     item_class, unit = quantity.item_class, quantity.amount.unit
     left, prefix = millionths(quantity.amount), HOLDING.prefix_for(quantity.item_class)
     for key, holding in context.state.scan(prefix, HOLDING):
@@ -141,11 +142,11 @@ def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
 
 
 def claim_again(context: EventContext, item: str, found: Custody) -> None:
-    """Handles an intake of an item that, according to the ledger, is already in the consortium.
+    """Handles an item that arrives from outside the consortium while the ledger shows it inside.
 
-    `found` is its current custody. Nothing changes if the organization itself has the item. If
-    another member took it in after an export, one of the two has a counterfeit, so the item becomes
-    suspect. Anything else is rejected.
+    `found` is its current custody. Nothing changes if the organization itself has the item. If it
+    once left the consortium and another member brought it back, one of the two members has a
+    counterfeit, so the item becomes suspect. Anything else is rejected.
     """
     member, vouch = context.organization, found.entry.vouch
     if found.status != "active":

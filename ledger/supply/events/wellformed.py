@@ -121,7 +121,7 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
         raise InvalidMessage(
             "capture.unclear_declaration",
             f"{field}.declaration",
-            "an error declaration needs a different ledger key from the event that it corrects",
+            "an error declaration needs its own id, not that of the event that it corrects",
         )
 
 

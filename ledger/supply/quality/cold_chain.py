@@ -1,10 +1,11 @@
 """The cold chain: applies device readings, and tracks the time that items spend out of range.
 
 A device's readings apply to the item that it is attached to and all of its contents. The item's
-*exposure* is its total time outside the strictest temperature range of the products in it. Each
-of the latest `OUTSIDE_MAX` periods counts once, however many devices report it, and
-`ledger.supply.custody` adds it to the contents. An item goes on quality hold when its exposure or a
-gap between readings exceeds a product's limit (invariant 12 of docs/ledger.md).
+*exposure* is its total time outside the strictest temperature range of the products in it.
+Overlapping reports count once, as long as they fall in the item's last `OUTSIDE_MAX` out-of-range
+periods. Contents inherit the exposure of their container (`ledger.supply.custody`). An item goes on
+quality hold when its exposure or a gap between readings exceeds a product's limit (invariant 12 of
+docs/ledger.md).
 """
 
 from typing import NamedTuple
@@ -249,7 +250,7 @@ def merge_period(
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
     """Returns the longest time (ms) that the item `entry`, or any of the contents that `container`
-    lists, spent out of temperature range. Returns None for an empty container without a lot."""
+    lists, spent out of temperature range. Returns None for an empty item with no lot of its own."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms

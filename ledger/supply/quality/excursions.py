@@ -22,8 +22,8 @@ from ledger.supply.quality.roles import (
 def dispose(request: Request, action: ExcursionDispose) -> None:
     """Records the manufacturer's decision on an item after a temperature excursion.
 
-    `release` lifts the quality hold and resets the item's time out of range. After `destroy` the
-    item stays on hold, and can only be destroyed or returned.
+    The decision `release` lifts the quality hold and resets the item's time out of range. After
+    `destroy`, the item stays on hold, and can only be destroyed or returned.
     """
     found = require_active(request.state, action.item, "item")
     organization = request.member

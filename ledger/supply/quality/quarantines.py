@@ -71,12 +71,12 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
 
 
 def release(request: Request, action: QuarantineRelease) -> None:
-    """Lifts a quarantine. The sender must be a person at a regulator or at the member that placed
-    it.
+    """Lifts a quarantine. Only a person at a regulator or at the member that placed it may do so.
 
     A quarantine that an item inherited from its container belongs to a role (custodian,
-    manufacturer or regulator), and any organization that now has that role can lift it. The item's
-    custodian or a regulator also lifts any quality hold that an event placed on the item.
+    manufacturer or regulator), and any organization that now has that role can lift it. If the
+    sender acts for the item's custodian or a regulator, any quality hold that an event placed on
+    the item is lifted too.
     """
     organization = request.member
     if not decides_for(request, action.organization):

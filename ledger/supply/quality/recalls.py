@@ -3,7 +3,8 @@
 A recall is written to lots and products rather than items, so one write per lot reaches goods that
 are in transit, packed or not yet commissioned. It extends to all lots made from those goods. No
 more such lots can appear, because recalled goods cannot be transformed. Each member identifies its
-patients off the chain from the tags in its dispensing events, and reports only counts.
+patients off the chain from the opaque patient tags in its dispensing events, and reports only
+counts.
 """
 
 from itertools import islice
@@ -38,7 +39,8 @@ from ledger.supply.quality.roles import (
 )
 
 FOLLOWED_MAX: Final = 256
-"""The maximum number of links from input lots to output lots that one recall action follows."""
+"""One recall action follows at most this many links from a lot to the lots made from it. Repeating
+the action continues the search."""
 
 
 def open_recall(request: Request, action: RecallOpen) -> None:
@@ -105,9 +107,10 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
     the recalled lot `source` or packed in it.
 
-    Normally the recall blocks all of `outcome`. But a member that recalls its own intake may have
-    brought in only part of `source`, or `source` may be just the cases around `outcome`. Such a
-    recall alerts all holders of `outcome`, but blocks only the goods that this member brought in.
+    Normally the recall blocks all of `outcome`. The exception is a member's recall of goods that it
+    brought in from outside the consortium, if those were only part of `source`, or if `source` is
+    just the cases around `outcome`. Such a recall alerts all holders of `outcome`, but blocks only
+    the goods that this member brought in.
     """
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
@@ -146,7 +149,8 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
 
 
 def _links_of(covered: CoveredEntry) -> str:
-    """Returns the name under which the state lists the lots made from a recalled lot or product."""
+    """Returns the name under which the state lists the lots that were made from `covered`, a
+    recalled lot or product."""
     gtin = gtin_of(covered.item_class)
     named = covered.source is None and is_product(covered.item_class)
     return whole_product(gtin) if named and gtin is not None else covered.item_class
@@ -161,7 +165,8 @@ def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
 
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
-    """Records or updates an organization's counts of goods and patients for an open recall."""
+    """Records or updates an organization's response to an open recall: the quantities that it has
+    and has dispensed, and how many patients it has identified and notified."""
     if _read(request, action.recall).closed_ms is not None:
         raise Rejected("recall.closed", "recall")
     entry = AcknowledgementEntry(

@@ -1,4 +1,4 @@
-"""Determines who may make quality decisions: kinds of principal, and an item's manufacturer.
+"""Determines who may decide on quality holds, and which member manufactured an item.
 
 Software may report goods and put them on hold, but only a person can lift a hold (docs/adr/0029).
 Devices only measure, and patients and proxies have no role in the supply chain.
@@ -37,7 +37,8 @@ def may_hold(state: EntryReader, outer: ItemEntry, member: str) -> bool:
 
 
 def require_active(state: EntryReader, item: str, field: str) -> Custody:
-    """Returns an item's custody. Rejects an item that is unknown or has a final status."""
+    """Returns an item's custody. Rejects an item that is unknown or no longer active, for example
+    because it was dispensed or destroyed."""
     found = custody_of(state, item)
     if found is None or found.status == "undone":
         raise Rejected("supply.unknown_item", field)
@@ -69,7 +70,7 @@ def manufacturer_of_class(state: EntryReader, item_class: str) -> str | None:
 
 
 def manufacturer_of_all(state: EntryReader, classes: Iterable[str]) -> str | None:
-    """Returns the common manufacturer of `classes`, or None if there is not exactly one."""
+    """Returns the manufacturer that all lots or products in `classes` share, or else None."""
     manufacturers = [manufacturer_of_class(state, each) for each in classes]
     return (
         manufacturers[0]
@@ -79,7 +80,8 @@ def manufacturer_of_all(state: EntryReader, classes: Iterable[str]) -> str | Non
 
 
 def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ...]:
-    """Returns the lots of `item`, whose state entry is `entry`, and of its contents."""
+    """Returns the name of the lot that `item` belongs to, if any, followed by the names of the lots
+    packed inside it. `entry` is the item's state entry."""
     container = CONTAINER.get(state, item)
     inside = () if container is None else container.contents
     own = (entry.lot,) if entry.lot else ()
@@ -87,7 +89,7 @@ def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ..
 
 
 def manufacturer_of_item(state: EntryReader, item: str, entry: ItemEntry | None) -> str | None:
-    """Returns the manufacturer of an item and its contents, or None if there is not exactly one.
+    """Returns the manufacturer that an item and all its contents share, or else None.
 
     For an item that is not on the ledger (no `entry`), the GTIN in its name is used.
     """

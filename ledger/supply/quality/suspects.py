@@ -78,9 +78,10 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
-    """Files a suspect report for the member `manufacturer`, and puts a lot or an active item on
-    quality hold. The report's id is derived from `verification`: the id of a failed verification,
-    or a hash of an event that revealed a counterfeit, whose member is then the reporter."""
+    """Reports `item` as suspect, and puts it on quality hold if it is a lot or is still in
+    circulation. `manufacturer` is the reporting member: the one that responded negatively to a
+    verification request, or the one whose event revealed a counterfeit. The report's id is derived
+    from `verification`, which is the id of that request or a hash that identifies that event."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)

@@ -32,7 +32,7 @@ from ledger.supply.usage import catch_up
 
 def hold_unmatched(context: EventContext) -> None:
     """Quarantines the organization's whole stock of a lot or product if an event reports some of it
-    as unusable without identifying which goods. The rest of the event ignores those quantities."""
+    as unusable without identifying which goods. Those quantities are then not moved."""
     action, rule, request = context.action, context.rule, context.request
     # These events must identify their goods, or a recall could not follow them.
     if is_export(action) or rule.who in {"dispenser", "manufacturer"} or rule.effect == "transform":
@@ -77,8 +77,8 @@ def leaving_quarantine(context: EventContext) -> list[str]:
 
 
 def quarantined_sources(context: EventContext) -> list[str]:
-    """Returns the lots that the current event moves away from a member who has quarantined its
-    whole stock of that lot."""
+    """Returns the lots that the current event takes from a member's quarantined stock. Only a
+    quarantine of the member's whole stock of the lot counts."""
     return [
         lot
         for lot, location in context.moves.sources()
@@ -101,7 +101,8 @@ def apply_verdict(context: EventContext) -> None:
 
 def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
     """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them. If
-    `lots` is given, only goods of those lots are affected, as a custodian's quarantine."""
+    `lots` is given, only goods of those lots are affected, and the hold is recorded as a quarantine
+    by their custodian."""
     bit = HELD_BY_CUSTODIAN if lots else HELD_BY_EVENT
     if not (lots and context.verdict == "hold"):
         _apply_to_amounts(context, lots, holds=holds)

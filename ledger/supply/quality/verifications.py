@@ -105,9 +105,9 @@ def _take_effect(request: Request, action: VerificationRespond, entry: Verificat
 
 
 def _find_genuine(request: Request, entry: VerificationEntry) -> None:
-    """Handles the response `genuine` to the verification request `entry`. From the quality unit, it
-    closes the item's suspect reports. From other staff, it is rejected for a suspect item, because
-    confirming that a serial number exists does not rule out a copy."""
+    """Handles the response `genuine` to the verification request `entry`. From an administrator or
+    auditor, it closes the item's suspect reports. From other staff, it is rejected for a suspect
+    item, because a valid serial number does not rule out a copy."""
     item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
         if _verifier(request, entry.item, item) == entry.manufacturer:

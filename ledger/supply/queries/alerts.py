@@ -42,9 +42,9 @@ from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, searched_lots
 
 ENTRIES_READ_MAX: Final = 1_000
-"""The most possible causes of alerts, such as shipments or quarantines, that one page examines."""
+"""A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
 OPEN_RECALL_COST: Final = 50
-"""How much an open recall counts toward `ENTRIES_READ_MAX`. Any other cause counts as 1."""
+"""An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
 DETAILS_MAX: Final = 16
 TAKEN_IN_MS: Final = 30 * DAY_MS
 
@@ -76,7 +76,8 @@ SupplyAlertKind = Literal[
 
 - `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
   until it acknowledges the recall. `recall.unclear` means that there are too many lots to check.
-- `export.taken_in`: in the last 30 days, another member took in goods that this one had exported
+- `export.taken_in`: in the last 30 days, another member brought back goods that this one had
+  shipped out of the consortium
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -113,7 +114,6 @@ class View(NamedTuple):
 
 
 Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
-"""An iterator of (state key, alerts for that entry) pairs."""
 Source: TypeAlias = Callable[[View, bytes], Found]
 """A function that finds alerts, resuming after a state key."""
 
@@ -266,7 +266,7 @@ def _suspects(view: View, after: bytes) -> Found:
 
 def _verifications(view: View, after: bytes) -> Found:
     """Yields an alert for each unanswered verification request that is addressed to the member or
-    to one of its predecessors, resuming after the state key `after`."""
+    to a former member that it took over, resuming after the state key `after`."""
     members = (view.member, *predecessors(view.state, view.member))
     for prefix in sorted(VERIFICATION_OPEN.prefix_for(organization_owner(it)) for it in members):
         if prefix < after[: len(prefix)]:

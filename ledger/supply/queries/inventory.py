@@ -33,7 +33,7 @@ class Inventory(NamedTuple):
 
 def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
     """Yields a lot's quantity at each location, in name order, starting after location `after`.
-    Yields nothing if the lot is packaging, which is not stock."""
+    Yields nothing for a lot of cases that only package other products, as those are not stock."""
     lot = LOT.get(decoded(state), item_class)
     if lot is not None and lot.is_packaging:
         return

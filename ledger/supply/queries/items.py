@@ -86,7 +86,7 @@ def lot(state: StateReader, item_class: str) -> LotEntry | None:
 
 
 def vouchers(state: StateReader, item_class: str) -> tuple[str, ...]:
-    """Returns the members that have vouched for goods of a lot, sorted."""
+    """Returns the members that brought goods of a lot in from outside the consortium, sorted."""
     prefix = VOUCHED.prefix_for(item_class)
     return tuple(key[len(prefix) :].decode("ascii") for key, _ in state.scan(prefix))
 
@@ -96,8 +96,8 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
-    """Returns (owner ID, sealed product key) for each organization that was given the key to a
-    product's hidden serial numbers."""
+    """Returns (organization's binary ID, encrypted key) for each organization that was given the
+    secret key with which a product's serial numbers are hashed."""
     return tuple(PRODUCT_SHARE.scan(state, gtin.encode()))
 
 
@@ -130,10 +130,11 @@ def event(state: StateReader, number: int) -> EventEntry | None:
 def exports(
     state: StateReader, member: str, name: str, after: int = 0
 ) -> Iterator[tuple[int, Amount | None]]:
-    """Yields (event number, amount) for the exports of `name` by `member` after event `after`.
+    """Yields (event number, amount) for `member`'s shipments of `name` out of the consortium.
 
-    For a lot, it yields each export and each return of one, with the amount of goods without serial
-    numbers. For an item, it yields the one event that exported the item, and the amount is None.
+    For a lot, it yields each shipment and each return of one, with the amount of goods without
+    serial numbers. For an item, it yields the one event that shipped it, and the amount is None.
+    Only event numbers greater than `after` are included.
     """
     if is_class(name):
         scans = [
@@ -167,8 +168,8 @@ def exports(
 def event_number(
     state: StateReader, event: bytes, organization: str, *, binding: bool
 ) -> int | None:
-    """Returns the event number of an organization's event with the ledger key `event`, or None.
-    Binding and non-binding events can share a key, and `binding` selects which to find."""
+    """Returns the sequence number of the organization's event whose eventID hashes to `event`, or
+    None. `binding` selects the state-changing event or the record-only one, as both can exist."""
     entry = EVENT_NUMBER.get(decoded(state), event, organization_owner(organization), binding)
     return None if entry is None else entry.number
 

@@ -1,8 +1,8 @@
 """Reconstructs what a shipment contained when it was shipped, at every level of packing.
 
 A container's entry has only totals, so its contents come from the packing events in its history.
-No event says how much an implied step unpacked of goods without serial numbers, so their amounts
-come from the container's entry for as long as it is certain to be unchanged since the shipping.
+Goods without serial numbers can be unpacked implicitly, and no event says how many. Their amounts
+therefore come from the container's entry, provided that it is unchanged since the shipping.
 """
 
 from collections.abc import Iterator
@@ -78,8 +78,8 @@ class Manifest:
         return event
 
     def origin(self, name: str) -> int:
-        """Returns the number of the first binding, unreversed event of the item or lot `name`,
-        which normally commissioned it."""
+        """Returns the number of the earliest state-changing (binding) event of the item or lot
+        `name` that was not reversed. This is normally the event that commissioned it."""
         numbers = numbers_between(self._state, name, self._history(name), 0, self._shipping)
         return next((each for each in numbers if is_effective(self.event(each))), self._shipping)
 
@@ -133,7 +133,7 @@ class Manifest:
 
     def _last_emptied(self, container: str) -> int:
         """Returns the number of the last event before the shipping that emptied `container`, or 0.
-        Besides an unpacking event, an intake of an exported container empties it."""
+        Besides unpacking, bringing a container back from outside the consortium empties it."""
         entry = CONTAINER.get(self._state, container)
         for generation in reversed(range(0 if entry is None else entry.generation)):
             emptied = EMPTIED.get(self._state, container, generation)
@@ -143,7 +143,7 @@ class Manifest:
 
     def _before(self, item: str) -> Iterator[tuple[int, EventEntry]]:
         """Yields the events of `item` before the shipping event, newest first, omitting those that
-        were non-binding or have been reversed."""
+        were record-only (non-binding) or have been reversed."""
         for number in numbers_before(self._state, item, self._history(item), self._shipping):
             if is_effective(event := self.event(number)):
                 yield number, event

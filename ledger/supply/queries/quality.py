@@ -31,7 +31,7 @@ from ledger.supply.queries.items import event_number
 
 
 class Quarantine(NamedTuple):
-    """An active quarantine, with the item or class that it applies to."""
+    """An active quarantine, with the item, lot or product that it applies to."""
 
     subject: str
     entry: QuarantineEntry
@@ -71,7 +71,7 @@ def acknowledgements(
 def quarantines(
     state: StateReader, limit: int, after: tuple[str, str] = ("", "")
 ) -> tuple[Quarantine, ...]:
-    """Returns a page of active quarantines. `after` is an (item or class, member) cursor."""
+    """Returns a page of active quarantines, after the (quarantined goods, member) pair `after`."""
     subject, organization = after
     start = QUARANTINE.key(subject, organization_owner(organization)) if subject else b""
     found = islice(state.scan(QUARANTINE.prefix, start), limit)
@@ -100,7 +100,7 @@ def temperature_range(state: StateReader, name: str) -> tuple[int, int] | None:
 
 
 def excursion(state: StateReader, item: str) -> ExcursionEntry | None:
-    """Returns an item's latest excursion, with the manufacturer's decision if any, or None."""
+    """Returns an item's latest temperature excursion, with any manufacturer's decision, or None."""
     return EXCURSION.get(decoded(state), item)
 
 
@@ -113,8 +113,8 @@ def excursions(
 
 
 def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """Returns the items for which an organization's event, given by its ledger key `event`,
-    revealed a temperature excursion."""
+    """Returns the items for which an organization's event, given by the hash of its eventID
+    (`event`), revealed a temperature excursion."""
     number = event_number(state, event, organization, binding=True)
     if number is None:
         return ()

@@ -1,7 +1,7 @@
 """Queries about the goods that a recall covers: who has them, and how much went to patients.
 
-All recall figures come from here. They are read from the stock totals per lot and the dispensing
-index, so the cost depends on the number of lots and members rather than packs.
+All recall figures come from here. They are read from the stock totals per lot and the index of
+dispensing events, so the cost depends on the number of lots and members rather than packs.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -37,8 +37,9 @@ LAST: Final = (1 << 63) - 1
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
-"""Why a dispensing needs a manual check: the event is non-binding (`refused`), its lot may not be
-the recalled one (`lot_unknown`), or it names no patient, as for ward stock (`no_patient`)."""
+"""Why a dispensing event in a recall needs a manual check: it was recorded without changing stock
+(`refused`), its lot may not be the recalled one (`lot_unknown`), or it names no patient, as for
+ward stock (`no_patient`)."""
 
 
 class DispensingCursor(NamedTuple):
@@ -76,7 +77,7 @@ class DispensingsPage(NamedTuple):
 class Progress(NamedTuple):
     """One member's progress in a recall. `held` is the recalled quantity that it has or is to
     receive, and `dispensed` what it gave to patients, excluding partly used packs. `dispensings`
-    counts all its dispensing events, and `acknowledgement` is its response, if any."""
+    counts the events in which it did so, and `acknowledgement` is its response, if any."""
 
     organization: str
     held: Totals
@@ -146,11 +147,12 @@ def covered_lots(
 def searched_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str, bool]]:
-    """Yields (position, name, is_recalled) for each name to look up in the dispensing index.
+    """Yields (position, name, is_recalled) for each name under which events that dispensed a
+    recall's goods may be indexed.
 
     A position is an index in the recall's list of lots and products. `is_recalled` is True for the
-    recalled lots. It is False for their products and for the wildcard `*`, which list events with
-    an unknown lot or product. The search resumes at `position`, after the name `after`.
+    recalled lots. It is False for their products and for the wildcard `*`, under which events with
+    an unknown lot or product are indexed. The search resumes at `position`, after the name `after`.
     """
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
@@ -253,8 +255,9 @@ def dispensings(
     after: DispensingCursor = BEGINNING,
     index: Table[DispensingEntry, str, str, int] = DISPENSING,
 ) -> DispensingsPage:
-    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot.
-    `after` is the previous page's cursor. With the table `EXPORT` as `index`, it lists exports."""
+    """Returns a page of up to `limit` events in which `member` gave recalled goods to a patient,
+    with one result per event and lot. `after` is the previous page's cursor. If `index` is the
+    table `EXPORT`, it lists shipments out of the consortium instead."""
     found: list[Dispensing] = []
     cursor = after
     recalled = {each.item_class for _, each in covered(state, recall)}
@@ -287,8 +290,8 @@ def dispensings(
 def _is_superseded(
     state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
 ) -> bool:
-    """Returns True if the non-binding event `captured` was also captured as a binding event that
-    the dispensing `index` lists under `lot`. A recall then shows only the binding event."""
+    """Returns True if the record-only (non-binding) event `captured` was also submitted as a
+    state-changing event, which `index` lists under `lot`. A recall then shows only the latter."""
     view, member = decoded(state), captured.organization
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
     if captured.binding or twin is None or index.get(view, lot, member, twin.number) is None:

@@ -13,7 +13,7 @@ _NEVER_MS: Final = (1 << 63) - 1
 
 
 class Stock(NamedTuple):
-    """The total of a product at one location, across all lots with the same expiry date and quality
+    """A product's quantity at one location, across all lots with the same expiry date and quality
     holds. `cursor` is its sort key for paging: by expiry date, then by location."""
 
     cursor: str

@@ -58,9 +58,9 @@ QUARANTINES_SHOWN_MAX: Final = 16
 
 
 class Reason(NamedTuple):
-    """Why the item or class `subject` is on quality hold. `reason` is the one given in a quarantine
-    or suspect report, or an event's disposition, such as `damaged`. `source` is the recalled lot or
-    product that the subject was made from. Fields that do not apply are None."""
+    """Why the item, lot or product `subject` is on quality hold. `reason` comes from a quarantine
+    or suspect report, or is an event's disposition, such as `damaged`. `source` is the recalled lot
+    or product that the subject was made from. Fields that do not apply are None."""
 
     hold: Hold
     subject: str
@@ -143,7 +143,8 @@ def class_reasons(
     origin: Origin = None,
 ) -> Iterator[Reason]:
     """Yields the reasons for quality holds on the lot `item_class`, whose entry is `lot`, or on
-    `member`'s stock of it. `origin` lists the members that vouched for the goods."""
+    `member`'s stock of it. `origin` lists the members that brought the goods in from outside the
+    consortium, because a recall may cover only one importer's goods."""
     gtin = gtin_of(item_class)
     product = PRODUCT.get(state, gtin)
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:

@@ -53,7 +53,8 @@ returns that action, or None if the node lacks it or it does not capture an EPCI
 
 
 class Step(Record, frozen=True):
-    """One event in a trace. `level` is 0 for the item's own event, 1 for its container's, etc.
+    """One event in a trace. `level` is 0 if it is the item's own event, 1 if it is an event of the
+    item's container, 2 for the container around that, and so on.
 
     Temperature `readings` are listed only for the traced goods, not for their inputs or outputs.
     """
@@ -295,9 +296,9 @@ def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0)
 
 
 def is_unmeasured(state: StateReader, subject: str, action_at: ActionAt) -> bool:
-    """Returns True if no temperature was ever reported for an item or lot, or for the containers
-    that it was in. Returns False if there are more than 512 events to check. `action_at` loads an
-    event's action from its transaction."""
+    """Returns True if no temperature was ever reported for the item or lot `subject`, or for the
+    containers that it was in. Returns False if there are more than 512 events to check. `action_at`
+    loads an event's action from its transaction."""
     return _Tracer(decoded(state), action_at).is_unmeasured(subject)
 
 
@@ -349,7 +350,7 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
 
 
 def is_effective(event: EventEntry) -> bool:
-    """Returns True for a binding event that was not reversed and is no error declaration."""
+    """Returns True for a state-changing (binding) event that is neither reversed nor a reversal."""
     return event.binding and event.error is None and not event.declares_error
 
 
