@@ -81,7 +81,8 @@ _UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 @dataclass(frozen=True, slots=True)
 class LedgerContext:
     """The ledger data needed to capture EPCIS events. `parties` maps GLNs to the members that own
-    them, `manufacturers` maps GTINs to members, and `hidden` maps GTINs to product keys."""
+    them, and `manufacturers` maps GTINs to members. `hidden` maps GTINs to product keys, the
+    secrets with which serial numbers are hashed before they reach the chain."""
 
     parties: dict[str, str]
     manufacturers: dict[str, str]
@@ -228,8 +229,9 @@ async def _commit(submitter: BundleSubmitter, events: Sequence[PlannedEvent]) ->
 
 
 async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], code: str) -> bool:
-    """Commits substitutes for the `events` that must not be lost, such as dispensings, after the
-    ledger rejected them with the error `code`. Returns whether any substitute was committed."""
+    """Commits a substitute event for each rejected event that a recall must still find, such as one
+    that gave goods to a patient. `code` is the ledger's error for `events`. Returns whether any
+    substitute was committed."""
     recorded = False
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
@@ -327,9 +329,9 @@ async def _capture(
     digest: bytes,
     done: dict[str, Any] | None,
 ) -> dict[str, Any]:
-    """Captures the events that are not on the chain yet. `digest` is the hash of the command's
-    input. If an interrupted command with the same input has just been finished, `done` is its
-    output."""
+    """Captures the events that are not on the chain yet, and returns the command's output. `digest`
+    is the hash of the command's input. `done` is the output of an interrupted capture of the same
+    input that this command has just resumed, or None."""
     keys = await _keys_for(submitter, events)
     existing = await _find_captured(submitter, keys, events)
     new = set() if done is None else {each["key"] for each in done["events"]}
@@ -352,8 +354,8 @@ async def _is_captured(submitter: BundleSubmitter, event: PlannedEvent) -> bool:
 async def _find_captured(
     submitter: BundleSubmitter, keys: "EventKeys", events: Sequence[PlannedEvent]
 ) -> dict[PlannedEvent, str]:
-    """Maps each of the `events` that is already on the chain to its ledger key. `keys` supplies the
-    category keys to find and decrypt them.
+    """Maps each of the `events` that is already on the chain to the hash under which the ledger
+    stores it. `keys` supplies the encryption keys needed to find and decrypt the events.
 
     Raises `TransactionRejected` if a different event on the chain has the same ID.
     """
@@ -460,8 +462,8 @@ def add_capture(
     context: LedgerContext,
     corrects: bytes | None = None,
 ) -> CapturedEvent:
-    """Adds an action to `builder` that captures `event`, encrypted under the category `key`. For an
-    error declaration, `corrects` is the ledger key of the event that it declares wrong."""
+    """Adds an action to `builder` that captures `event`, encrypted under `key`. If `event` declares
+    an earlier event wrong, `corrects` is the hash under which the ledger stores the earlier one."""
 
     def facts(named: bytes, content: EventContent) -> SupplyCapture:
         return event.action(event.parsed(), named, content, context.parties, context.hidden)
@@ -490,7 +492,7 @@ class EventKeys:
 
     @property
     def wallet(self) -> Wallet:
-        """A copy of the wallet with every category key that this object has found or created."""
+        """A copy of the wallet with every event encryption key that was found or created so far."""
         found = self.reader.wallet
         for key in self._keys.values():
             found = found.with_category_key(key)
@@ -499,11 +501,11 @@ class EventKeys:
     async def key_for(
         self, builder: TransactionBuilder, event: Event | None, visibility: Visibility
     ) -> CategoryKey:
-        """Returns the category key to encrypt `event` with. If `event` is None, returns a key that
-        only the wallet's organization has.
+        """Returns the key to encrypt `event` with. If `event` is None, returns a key that only the
+        wallet's organization has.
 
         `visibility` says whether all members may read the event, or only those involved in it. If
-        no existing key is sealed to all of these readers, adds a new one to `builder`.
+        these readers do not all share a key yet, adds a new one to the transaction in `builder`.
         """
         readers = self._readers(event, visibility)
         category = readers_category(visibility, [each.id for each in readers])
@@ -513,8 +515,8 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the category keys, of all epochs, that this organization shares with exactly the
-        members involved in `event`. An earlier capture of the event may have used one of them."""
+        """Returns the current and past encryption keys that this organization shares with exactly
+        the members involved in `event`. An earlier capture of `event` may have used any of them."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -533,8 +535,8 @@ class EventKeys:
         )
 
     async def shared_key(self, builder: TransactionBuilder) -> tuple[CategoryKey, bool]:
-        """Returns the category key for events that all members can read, and whether the key had to
-        be created. A new key is added to the transaction in `builder`."""
+        """Returns the encryption key for events that all members can read, and whether the key had
+        to be created. A new key is added to the transaction in `builder`."""
         category = readers_category("consortium", ())
         target = await event_target(self._api, self.reader, category, self.context.members)
         return target.write_key(builder), target.key is None

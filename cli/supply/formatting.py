@@ -70,10 +70,9 @@ def as_item(text: str) -> Scanned:
 
 
 async def ledger_name(session: Session, item: Scanned) -> str:
-    """Returns the item's ledger identifier, with a keyed hash in place of a hidden serial number.
-
-    Raises `NotARecipient` if the wallet lacks the product key needed to compute that hash.
-    """
+    """Returns the item's identifier on the ledger, which has a keyed hash in place of the serial
+    number if the manufacturer hides it. Raises `NotARecipient` if the wallet lacks the product's
+    key for that hash."""
     return await session.products().ledger_name(item)
 
 
@@ -102,7 +101,8 @@ async def print_goods(session: Session, document: dict[str, Any], text: str) -> 
 
 
 def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> None:
-    """Prints `text` (or `document` under `--json`), plus the product `names` of its GTINs."""
+    """Prints a command's result as `text`, or as the JSON `document` if `--json` was given. Adds
+    the names of the products in the result from `names`, which maps GTINs to names."""
     shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
     lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
     print_document(document | {"product_names": names}, "\n".join(lines))
@@ -179,8 +179,9 @@ def expiry_ms(text: str) -> int:
 async def seal_note(
     session: Session, builder: TransactionBuilder, text: str | None, *, everybody: bool = False
 ) -> bytes | None:
-    """Attaches `text`, if any, as an encrypted note and returns its hash. Its readers are the
-    author, regulators, manufacturers and wholesalers, or all members if `everybody` is true."""
+    """Encrypts `text`, attaches it to the transaction in `builder`, and returns the attachment's
+    hash, or None if `text` is None. The author, regulators, manufacturers and wholesalers can
+    decrypt it, or all members if `everybody` is true."""
     if text is None:
         return None
     wallet = session.wallet

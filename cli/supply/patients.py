@@ -106,8 +106,8 @@ def read_patients(file: Path) -> tuple[str, ...]:
     if not names:
         raise MalformedFile(
             "--patients: the file has no names",
-            why="each name in the file is matched against the patient tags of the dispensing "
-            "events",
+            why="patients are found by matching each name in the file against the hashed names in "
+            "the dispensing events",
             fix=(
                 "list one name per line, exactly as passed to --patient when the packs were "
                 "dispensed"
@@ -118,8 +118,9 @@ def read_patients(file: Path) -> tuple[str, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Finds the patient of each dispensing event. It computes the patient tag for each of the
-    dispenser's own patient identifiers, listed in `names`, until one matches the event's tag."""
+    """Finds the patient who received the goods in each dispensing event. An event has only a keyed
+    hash of the patient's identifier (its patient tag), so the search hashes each identifier in
+    `names` until one matches."""
 
     session: Session
     reader: RecordReader
@@ -131,8 +132,8 @@ class _Search:
     known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
 
     async def result(self, given: dict[str, Any]) -> dict[str, Any]:
-        """Returns the output row for `given`, one dispensing of recalled goods. The row names the
-        patient who received them, or says why the patient is unknown."""
+        """Returns the output row for `given`, an event that gave recalled goods to a patient. The
+        row names the patient, or says why the patient is unknown."""
         number, event = int(given["number"]), given["event"]
         if number not in self.known:
             self.known[number] = await self._patient(event)
@@ -151,8 +152,8 @@ class _Search:
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
         """Returns (patient identifier, error code) for the dispensing event in `result`. The
-        identifier is None if no known one matches the event's patient tag. The code is set only if
-        the event cannot be read."""
+        identifier is None if none of the identifiers being searched matches the keyed hash in the
+        event (its patient tag). The code is set only if the event cannot be read."""
         entry: EventEntry = from_document(EventEntry, result, "event")
         assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:

@@ -100,7 +100,7 @@ async def open_command(
     """Recall lots or whole products, as their manufacturer or a regulator.
 
     The recall can include lots made from these goods by any member. If their manufacturer is not a
-    member, you can recall the goods that you took in from outside.
+    member, you can recall the goods that you received from suppliers outside the consortium.
     """
     scope = tuple(sorted(set(scope)))
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
@@ -116,14 +116,14 @@ async def open_command(
 @click.argument("recall", type=hex_id(16))
 @administrator_command
 async def resume(session: Session, recall: bytes) -> None:
-    """Finish an interrupted `recall open`, so that the recall reaches all derived lots."""
+    """Finish an interrupted `recall open`, so that it covers all lots made from recalled goods."""
     await _cover_the_rest(session, recall)
     print_document({"recall": recall.hex()}, "the recall has no more lots to reach")
 
 
 async def _cover_the_rest(session: Session, recall: bytes) -> None:
-    """Repeats the action that opened `recall` until it reaches all derived lots or is lifted,
-    because one transaction covers a limited number of lots."""
+    """Extends `recall` to all lots made from the recalled goods, stopping if the recall is lifted.
+    One transaction covers a limited number of lots, so this repeats the opening action."""
     while True:
         entry = (await session.api.get(endpoints.RECALL, recall)).recall
         if entry.ahead is None or entry.lifted:
@@ -139,9 +139,9 @@ async def _cover_the_rest(session: Session, recall: bytes) -> None:
 async def _confirm_reach(
     session: Session, scope: tuple[str, ...], *, outcomes: bool | None, yes: bool
 ) -> bool:
-    """Shows the lots and products that are about to be recalled (`scope`). Returns whether to also
-    recall the lots made from them, as `outcomes` specifies. If it is None, asks the user. If the
-    recall would affect no goods, asks for confirmation unless `yes` is true."""
+    """Shows the lots and products that are about to be recalled (`scope`), and returns whether to
+    also recall the lots made from them. `outcomes` gives the answer, or is None to ask the user. If
+    the recall would affect no goods, asks for confirmation unless `yes` is true."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
     for each in scope:
         try:
@@ -363,7 +363,7 @@ def excursion() -> None:
 async def dispose(session: Session, item: Scanned, disposal: Disposal, note: str | None) -> None:
     """Release or destroy goods that were out of their temperature range or unmonitored.
 
-    Only the manufacturer's quality unit can decide this.
+    Only the manufacturer's quality unit (its administrators and auditors) can decide this.
     """
     builder = session.builder()
     sealed = await seal_note(session, builder, note)

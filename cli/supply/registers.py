@@ -175,8 +175,9 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
 
 
 def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
-    """Converts the command-line options of `supply product register` to fields of the ledger action
-    that registers the product. `intake` is `--allow-intake`. Omits options not given."""
+    """Converts the options of `supply product register` to fields of the ledger action that
+    registers the product, omitting options not given. `no_expiry` allows packs without an expiry
+    date, and `intake` lets members bring in packs from suppliers outside the consortium."""
     given |= {"packs_expire": False if no_expiry else None, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
@@ -186,8 +187,8 @@ def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """Returns the recipients to seal a new product key to: the session's organization, and also the
-    session's wallet if it lacks the organization key."""
+    """Returns the recipients for whom a new product's serial-hashing key is encrypted: the
+    session's organization, and also the session's wallet if it lacks the organization's key."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization
@@ -200,7 +201,7 @@ async def _own_readers(session: Session) -> tuple[Recipient, ...]:
 @click.argument("member")
 @member_command
 async def share(session: Session, gtin: str, member: str) -> None:
-    """Share the key to a product's hidden serial numbers with MEMBER.
+    """Give MEMBER the key with which a product's serial numbers are hashed on the chain.
 
     Only the manufacturer can do this, and it cannot be revoked. With the key, the member can
     identify every current and future pack that it sees.
@@ -248,7 +249,10 @@ async def _assign(session: Session, key: str, member: str) -> None:
 @click.argument("gtin", type=_gtin)
 @member_command
 async def show_product(session: Session, gtin: str) -> None:
-    """Show a product's name, manufacturer, storage conditions, recalls and product key holders."""
+    """Show a product's name, manufacturer, storage conditions and recalls.
+
+    If its serial numbers are hashed on the chain, also shows which members were given the key.
+    """
     print_document(to_document(await session.api.get(endpoints.PRODUCT, gtin)))
 
 

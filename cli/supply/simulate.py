@@ -114,7 +114,7 @@ def simulate(  # noqa: PLR0913 - one parameter per option
 ) -> None:
     """Send simulated goods through a running test network.
 
-    Commissions, packs, ships, receives, unpacks and dispenses them, and prints the rates.
+    Commissions, packs, ships, receives, unpacks and dispenses them, and prints the throughput.
     """
     chosen = int.from_bytes(os.urandom(4), "big") if seed is None else seed
     volumes = Volumes(lots, pallets, cases, packs, min(dispense, cases * packs))
@@ -221,8 +221,8 @@ async def _is_known(query: Awaitable[object]) -> bool:
 
 @asynccontextmanager
 async def _member(testnet: Testnet, member: str, context: LedgerContext) -> AsyncIterator[Member]:
-    """Connects `member` to its own node, and finds or creates the key that encrypts its events.
-    `context` has the consortium's members, to which a new key is sealed."""
+    """Connects `member` to its own node, and finds or creates the key that encrypts its events. A
+    new key is shared with all of the consortium's members, which `context` lists."""
     async with _session(testnet, member) as session:
         builder = session.builder()
         keys = EventKeys(session.api, session.wallet, session.network, context)

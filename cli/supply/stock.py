@@ -93,7 +93,8 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
 
 
 def group_text(found: GroupStock) -> str:
-    """Formats each member's stock of a group of interchangeable products, and related notices."""
+    """Formats the API response `found` as text: each member's stock of a group of interchangeable
+    products, then the needs, offers and shortages that members have posted for them."""
     rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
     holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
@@ -117,7 +118,7 @@ def count(invocation: Invocation, lot: str, quantity: tuple[int, str]) -> None:
 
     Count all that you have of the lot, including packed and blocked goods. If you count less than
     the ledger shows, the difference is written off. If you count more, the difference returns to
-    your stock from what you wrote off, dispensed or exported earlier.
+    your stock from what you earlier wrote off, dispensed or shipped out of the consortium.
     """
 
     async def read(session: Session) -> tuple[Any, LotHolders, str | None]:
@@ -139,8 +140,8 @@ def _correction(
     found: LotHolders, member: str | None, counted: int, unit: str
 ) -> tuple[dict[str, Any] | None, float]:
     """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity
-    (in millionths of `unit`), and the change in whole units, negative for a loss. `found` has the
-    lot's holdings on the ledger. The event is None if no correction is needed."""
+    (in millionths of `unit`), and the change in whole units, negative for a loss. `found` says how
+    much of the lot the ledger shows. The event is None if no correction is needed."""
     lot = found.id
     if found.lot is None or found.lot.amount is None:
         raise InvalidArgument(

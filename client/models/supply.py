@@ -98,7 +98,7 @@ class Shipment(Record, frozen=True):
 
 
 class HoldReason(Record, frozen=True):
-    """The reason for a quality hold on an item. Fields that do not apply are null.
+    """Why an item is blocked from use (on quality hold). Fields that do not apply are null.
 
     `subject` is what the hold was placed on: the item, its container, its lot or its product.
     `reason` is the cause given in the quarantine, suspect report or event that placed the hold.
@@ -118,11 +118,11 @@ class ItemDetails(AboutGoods, frozen=True):
     """The status and custody of an item after block `height`.
 
     `uses` counts the times that part of its contents, such as one dose, was given to a patient.
-    `holds` lists its quality holds, most serious first, and `reasons` explains them. `custodian` is
-    null while the item is in transit in `shipment`. `containers` lists the containers around it,
-    innermost first, and `contents` lists the goods inside it, by lot. `events` are its latest
-    events, newest first. `vouched_by` is the member that took it in from outside the consortium,
-    and is responsible for it.
+    `holds` lists what blocks its use, such as a recall, most serious first, and `reasons` explains
+    each. `custodian` is null while the item is in transit in `shipment`. `containers` lists the
+    containers around it, innermost first, and `contents` lists the goods inside it, by lot.
+    `events` are its latest events, newest first. If the item came from a supplier outside the
+    consortium, `vouched_by` is the member that brought it in and is responsible for it.
     """
 
     id: Item
@@ -170,14 +170,16 @@ class NextStep(Record, frozen=True):
 class Verdict(AboutGoods, frozen=True):
     """Whether the caller's organization may dispense `item`, as of block `height`.
 
-    The item is `dispensable` if there are no `findings`. `reasons` explains any quality holds.
-    `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown. `not_compared` lists
-    the label fields (`lot`, `expiry`) that were missing from the scan and so were not checked.
-    `current` is false while the node is disconnected or catching up, and so could miss a recall.
+    The item is `dispensable` if there are no `findings`. `reasons` explains any holds on its use,
+    such as a recall. `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown.
+    `not_compared` lists the label fields (`lot`, `expiry`) that were missing from the scan and so
+    were not checked. `current` is false while the node is disconnected or catching up, and so could
+    miss a recall.
+
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
     `amendment` describes the latest change of the lot's expiry date, which the label may predate.
-    `vouched_by` lists the members that took the pack, or some of the lot, in from outside the
-    consortium. Those members vouch for the goods in place of the manufacturer.
+    `vouched_by` lists the members that received the pack, or some of the lot, from suppliers
+    outside the consortium. They, not the manufacturer, declared those goods genuine.
     """
 
     item: str
@@ -211,7 +213,8 @@ class ItemTrace(AboutGoods, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """One organization's goods of a lot or product, all with the same expiry and quality `holds`.
+    """One organization's goods of a lot or product that have the same expiry and the same `holds`
+    (conditions that block their use, such as a recall).
 
     The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
     up there (`fate` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs, and
@@ -234,8 +237,9 @@ class LotHolders(AboutGoods, frozen=True):
     """The organizations that have goods of the lot or product `id`, with quantities by expiry.
 
     `lot` is the ledger entry for `id`. It is null for a product whose goods all have lot numbers.
-    `reasons` explains the quality `holds`. `next` is the next page's token, or null on the last.
-    `vouched_by` lists the members that took some of the lot in from outside the consortium.
+    `holds` lists what blocks the use of the goods, such as a recall, and `reasons` explains each.
+    `next` is the next page's token, or null on the last page. `vouched_by` lists the members that
+    received some of the lot from suppliers outside the consortium.
     """
 
     id: ItemClass
@@ -249,8 +253,8 @@ class LotHolders(AboutGoods, frozen=True):
 
 
 class SerialKeyShare(Record, frozen=True):
-    """A product key, which hides serial numbers, sealed to `organization` in the attachment whose
-    hash is `sealed`."""
+    """A copy of the key with which a product's serial numbers are hashed on the chain, encrypted
+    for `organization`. `sealed` is the hash of the attachment that contains the copy."""
 
     organization: MemberId
     sealed: Hash
@@ -258,8 +262,8 @@ class SerialKeyShare(Record, frozen=True):
 
 
 class ProductDetails(Record, frozen=True):
-    """A registered product. `shares` lists the organizations, other than the manufacturer, that
-    were given the key to its hidden serial numbers."""
+    """A registered product. If its serial numbers are hashed on the chain, `shares` lists the
+    organizations with which the manufacturer has shared the hashing key."""
 
     id: Gtin
     product: ProductEntry
@@ -276,8 +280,8 @@ class LocationOwner(Record, frozen=True):
 class RecallProgress(Record, frozen=True):
     """The progress of a recall at an organization that has or had some of the goods.
 
-    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it used
-    up on patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
+    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it gave
+    to patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
     counts the times that a patient received any of the goods. `acknowledgement` is null until the
     organization confirms the recall.
     """
@@ -300,9 +304,9 @@ class DerivedLot(Record, frozen=True):
 
 
 class DerivedLots(AboutGoods, frozen=True):
-    """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed
-    inside it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was
-    commissioned. Lots that are only packaging do not count toward it."""
+    """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed inside
+    it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was registered
+    on the ledger, not counting lots of cases that only package other products."""
 
     id: ItemClass
     quantity: Totals
@@ -335,8 +339,9 @@ class Dispensing(Record, frozen=True):
 
     `items` lists the dispensed packs and containers, and `pieces` counts the packs. `amount`
     measures unserialized goods. Only the dispensing organization can identify the patient from the
-    event. `cautions` has `refused` if the ledger kept the event only as a recording, `lot_unknown`
-    if the goods may have come from another lot, and `no_patient` if the goods went to a ward.
+    event. `cautions` has `refused` if the ledger stored the event without applying it to the goods'
+    custody or status, `lot_unknown` if the goods may have come from another lot, and `no_patient`
+    if the goods went to a ward.
     """
 
     lot: ItemClass
@@ -367,9 +372,10 @@ class RejectedAttempt(Record, frozen=True):
 class SupplyAlert(Record, frozen=True):
     """A supply chain problem that needs attention, such as a recall or an overdue shipment.
 
-    `subject` is the hex ID of a recall, suspect report or request to verify a pack, a shipment
-    number, a lot, or the goods on hold. `details` lists some of the affected lots, items or
-    members. `since_ms` is when the problem began or, for an upcoming expiry, when the goods expire.
+    `subject` identifies what the alert is about. Depending on `kind`, it is a shipment number, the
+    identifier of a lot or of blocked goods, or the hex ID of a recall, a suspect report or a
+    request to verify a pack. `details` lists some of the affected lots, items or members.
+    `since_ms` is when the problem began or, for an upcoming expiry, when the goods expire.
     """
 
     kind: SupplyAlertKind

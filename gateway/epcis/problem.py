@@ -31,7 +31,7 @@ EVENT_EXISTS: Final = "supply.event_exists"
 
 
 class EpcisProblem(Problem):
-    """An API problem that also names one of the `exception` types that EPCIS defines."""
+    """An API error response that also names one of the `exception` types that EPCIS defines."""
 
     def __init__(
         self, status: int, exception: EpcisException, code: str, detail: str, **options: Any
@@ -46,8 +46,8 @@ class EpcisProblem(Problem):
 
 class Recorded(Exception):  # noqa: N818 - named after the condition, like `Rejected`
     """Raised when the ledger rejected an event with the error `rejection`, but the gateway
-    committed a substitute: a recording that recalls can find, or a report that puts the goods on
-    hold."""
+    committed a substitute event. The substitute either lets recalls find the goods without changing
+    their custody, or blocks their use."""
 
     def __init__(self, rejection: Exception) -> None:
         super().__init__()
@@ -86,8 +86,8 @@ def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> Epci
 
 
 def not_found(what: str, field: str) -> EpcisProblem:
-    """Returns a 404 error with the error location `field`. `what` is a fixed word such as `event`,
-    never text from the request."""
+    """Returns a 404 error that points to the part of the request named by `field`. `what` is a
+    fixed word such as `event`, never text from the request."""
     return EpcisProblem(
         404, "NoSuchNameException", f"epcis.no_such_{what}", f"no such {what}", field=field
     )

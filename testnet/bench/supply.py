@@ -89,8 +89,8 @@ class Goods:
         return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
-        """Builds a transaction in which `member` captures `event`. `tag` is the patient tag of a
-        dispensing event."""
+        """Builds a transaction in which `member` captures `event`. If the event gives goods to a
+        patient, `tag` is the keyed hash that identifies the patient."""
         builder = self.builder(member)
         raw = msgspec.json.encode(events.document([event], _now_ms()))
         (read,) = parse_document(raw).events

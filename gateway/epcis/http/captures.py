@@ -29,7 +29,7 @@ LIMIT_HEADERS: Final = {
 CAPTURE_TYPES: Final = (*JSON_TYPES, "application/xml", "text/xml")
 
 _XML_NODE_BYTES: Final = 400
-"""The memory that an XML element or attribute takes while its document is parsed."""
+"""The bytes of memory that an XML element or attribute takes while its document is parsed."""
 _NAME: Final = struct.Struct(">QQ")
 """Converts between a 16-byte capture job ID and the two integers that a pagination token stores."""
 

@@ -32,7 +32,7 @@ _OF_STATUS: Final[dict[int, EpcisException]] = {
 
 
 def respond(error: Exception, explain: problems.Explain) -> web.Response:
-    """Returns the EPCIS response for `error`, whose message and fix `explain` may reword."""
+    """Returns the EPCIS response for `error`. The `explain` callback may reword its text."""
     response = of(error).explained(explain).response()
     response.headers.update(VERSION_HEADERS)
     return response

@@ -52,7 +52,8 @@ async def one(context: RequestContext) -> web.Response:
 
 
 async def shipment_file(context: RequestContext) -> web.Response:
-    """Handles `GET /shipments/{eventID}`, a Medlock extension, by returning a shipment file."""
+    """Handles `GET /shipments/{eventID}`, a Medlock extension, by returning the EPCIS XML file that
+    tells a customer which goods the shipment contains."""
     check_no_parameters(context)
     raw = await context.gateway.supply.shipments.file(context.call.arguments["eventID"])
     return web.Response(body=raw, content_type=XML)
@@ -108,9 +109,9 @@ def _page(
 
 
 class _Cursor:
-    """The paging state of an event query. The next page starts after `position`, and ignores events
-    numbered above `bound`. `left` is how many more results the query allows, or None for no
-    limit."""
+    """The paging state of an event query. `position` is the last event of the previous page. Events
+    numbered above `bound` arrived after the first page and are ignored. `left` is how many more
+    results the query allows, or None for no limit."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound

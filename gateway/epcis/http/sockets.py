@@ -42,7 +42,7 @@ def check_no_controls(pairs: list[tuple[str, str]]) -> None:
     for name, _ in pairs:
         if name in _NAMES:
             raise invalid_controls(
-                "this subscription parameter only in a WebSocket request", f"query.{name}"
+                "a WebSocket request, since this is a subscription parameter", f"query.{name}"
             )
 
 

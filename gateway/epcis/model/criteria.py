@@ -1,6 +1,6 @@
 """The conditions of an EPCIS query, which test an event's facets (searchable fields).
 
-Each condition also supplies the index terms that find the events that might satisfy it.
+Each condition also supplies (field, value) pairs, which find candidate events in the event index.
 """
 
 import operator
@@ -64,7 +64,7 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class Matching:
-    """Matches an event if a field named in `facets` has one of `values` or fits an EPC pattern."""
+    """Matches an event if a field named in `facets` has one of `values` or matches `patterns`."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
@@ -128,8 +128,9 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Matches an event if a value of its field `facet` satisfies `comparison`, such as `GT`,
-    against one of the `bounds`. Values are numbers, or Unix milliseconds if `timed` is true."""
+    """Matches an event by comparing its field `facet` with `bounds`, using an operator such as `GT`
+    (`comparison`). It is enough for one value and one bound to pass. Values are numbers, or Unix
+    milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison
@@ -145,8 +146,8 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The index terms to look up. A test for numeric equality looks up the exact values. Any
-        other comparison looks up every event that has the field."""
+        """The (field, value) pairs to look up in the event index. A test for numeric equality looks
+        up the exact values. Any other comparison looks up every event that has the field."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})

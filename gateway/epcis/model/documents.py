@@ -20,9 +20,10 @@ SIMPLE_EVENT_QUERY: Final = "SimpleEventQuery"
 MEDLOCK_PREFIX: Final = "medlock"
 MEDLOCK_NAMESPACE: Final = "urn:medlock:epcis:"
 DIFFERS: Final = f"{MEDLOCK_PREFIX}:differsFromLedger"
-"""The name of the response field that lists events whose documents contradict the ledger."""
+"""The response field that lists the events whose decrypted JSON contradicts the ledger."""
 VOUCHED_FOR: Final = f"{MEDLOCK_PREFIX}:vouchedFor"
-"""The name of the response field that lists intake events and the member that vouched for each."""
+"""The response field that lists the events that brought in goods from outside the consortium, each
+with the member that captured it and so is responsible for the goods."""
 
 Document = dict[str, Value]
 EpcFormat = Literal[
@@ -48,9 +49,9 @@ _TYPED: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ResultEvent:
-    """An event in a query response. `differs` is true if its decrypted document contradicts its
-    plaintext facts on the ledger. If the event describes goods from outside the consortium,
-    `vouched_by` is the member that captured it."""
+    """An event in a query response. `differs` is true if its decrypted JSON contradicts the fields
+    that the ledger has in plaintext. If the event brought in goods from outside the consortium,
+    `vouched_by` is the member that captured it and so is responsible for them."""
 
     event: Mapping[str, Value]
     recorded_ms: int
@@ -129,8 +130,8 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Returns the event `shown` as it appears in a response. Its `@context` moves to the
-        response's top level, unless it conflicts with that of an earlier event."""
+        """Returns the JSON of `shown`, an event in the results, for a response. Its `@context`
+        moves to the response's top level, unless it conflicts with that of an earlier event."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

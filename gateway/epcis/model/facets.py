@@ -35,8 +35,8 @@ Scope = Literal[
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""Added before a field's name to form a second indexed field, which has the products (GTINs) of the
-items in the first. Queries by EPC pattern search it."""
+"""The name prefix of an extra indexed field: `product of X` has the GTINs of the items in field X.
+It lets a query find all items of a product without listing their serial numbers."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
@@ -95,7 +95,7 @@ class Facets:
     present: set[str] = dataclass_field(default_factory=set)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
-        """Yields the index terms of the event."""
+        """Yields the (field, value) pairs under which the event index lists the event."""
         for facet, values in self.texts.items():
             for value in values:
                 yield facet, value

@@ -284,7 +284,7 @@ def _check_once(given: Sequence[str]) -> None:
 
 def _texts(value: Value, field: str) -> list[str]:
     """Converts the value of a JSON query parameter to the strings that a URL would have. `field` is
-    the parameter's error location."""
+    the parameter's path in the request, for error messages."""
     found = []
     for each in value if isinstance(value, list) else [value]:
         match each:
@@ -400,7 +400,7 @@ class _QueryParser:
 
     def _composed(self, name: str, values: list[str], field: str) -> Criterion:
         """Parses a query parameter whose name includes a type, unit or user-defined field, such as
-        `EQ_source_owning_party`. `field` is the parameter's error location."""
+        `EQ_source_owning_party`. `field` is its path in the request, for error messages."""
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
             return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))
@@ -508,7 +508,7 @@ _A_CLASS: Final = "a lot or product; use MATCH_epc for an individual item"
 def pattern_of(text: str, field: str) -> Pattern | None:
     """Parses a `urn:epc:idpat:…` pattern (Tag Data Standard §8), or returns None if it is not one.
     Wildcards can replace the serial number, everything after the company prefix, or all parts.
-    `field` is the error location for an invalid pattern."""
+    `field` is the pattern's path in the request, for error messages."""
     scheme, _, body = text.removeprefix("urn:epc:idpat:").partition(":")
     if not text.startswith("urn:epc:idpat:"):
         return None
@@ -537,7 +537,8 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""For each EPC scheme: (regex for its GS1 key up to the company prefix, application identifier)."""
+"""Maps each EPC scheme to (regex, GS1 application identifier), to match all identifiers of one
+company. The regex matches the start of an identifier, with `{}` standing for the company prefix."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

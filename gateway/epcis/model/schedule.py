@@ -117,7 +117,7 @@ def _element(match: re.Match[str], allowed: range) -> set[int]:
 
 def invalid_controls(expected: str, where: str) -> EpcisProblem:
     """Returns the 400 error for an invalid subscription option, such as its schedule. `expected`
-    describes a valid value, and `where` is the error location."""
+    describes a valid value, and `where` is the option's path in the request."""
     return EpcisProblem(
         400,
         "SubscriptionControlsException",

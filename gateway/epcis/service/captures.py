@@ -53,7 +53,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished capture jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""Each job is charged at least this much of `RUNNING_BYTES_MAX`, which thus caps the job count."""
+"""The minimum size that a job counts toward the memory limit for all unfinished capture jobs
+(`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _REJECTIONS: Final = (Rejected, InvalidMessage, EpcisProblem)
@@ -97,7 +98,8 @@ class Captures:
         goods out of the consortium.
 
         Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `NoQuorum` or `Busy`. Raises `Recorded`
-        if the event was rejected but a substitute was committed.
+        if the event was rejected, but another was committed in its place to keep track of the
+        goods.
         """
         (event,) = await self._backend.in_thread(
             lambda: self._composer.read(raw, options, single=True)
@@ -110,7 +112,8 @@ class Captures:
             return found.as_result(differs=False), event.is_export
         raise Busy(
             "epcis.not_readable_yet",
-            "the event was captured, but this node cannot read it yet; query for it shortly",
+            "the event was captured and need not be resent, but this node cannot read it yet; "
+            "query for it shortly",
         )
 
     # Jobs.
@@ -204,8 +207,9 @@ class Captures:
 
     @asynccontextmanager
     async def _recording_if_refused(self, events: Sequence[PlannedEvent]) -> AsyncIterator[None]:
-        """Tries to commit substitutes if the ledger rejects `events` in the `with` body. Then
-        raises `Recorded` if a substitute was committed, and otherwise the original rejection."""
+        """If the ledger rejects `events` in the `with` body, tries to commit substitute events that
+        keep track of the goods, for example for recalls. Then raises `Recorded` if a substitute was
+        committed, and otherwise the original rejection."""
         try:
             yield
         except _REJECTIONS as error:
@@ -214,8 +218,8 @@ class Captures:
             raise
 
     async def _record(self, events: Sequence[PlannedEvent], code: str) -> bool:
-        """Commits substitutes for `events`, which the ledger rejected with `code`, so that a recall
-        still finds the goods. Returns whether any substitute was committed."""
+        """Commits substitute events in place of `events`, which the ledger rejected with the error
+        `code`, so that a recall still finds the goods. Returns whether any was committed."""
         recorded = False
         for event in events:
             candidates = await self._backend.in_thread(
@@ -296,10 +300,11 @@ class Captures:
                     raise InvalidMessage(error.code, field, error.cause) from None
 
     async def _corrected(self, events: Sequence[PlannedEvent]) -> dict[PlannedEvent, bytes]:
-        """Maps error declarations in `events` to the ledger keys of the events that they correct.
+        """Maps each error declaration in `events` to the hash under which the ledger stores the
+        event that it declares wrong.
 
-        This applies only to events encrypted for their trading partners. Such a ledger key depends
-        on the category key that was current at capture, so it must be looked up.
+        This applies only to events encrypted for their trading partners. The hash of such an event
+        depends on the encryption key that was current at capture, so it must be looked up.
         """
 
         async def declares(document: bytes) -> bool:
@@ -317,7 +322,7 @@ class Captures:
         return found
 
     async def _destinations(self, events: Sequence[PlannedEvent]) -> list[Destination]:
-        """Returns the category whose key encrypts each event's document."""
+        """Returns the record category of each event, which determines its encryption key."""
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
     async def _uncommitted(self, events: Sequence[PlannedEvent]) -> list[PlannedEvent]:
@@ -332,7 +337,7 @@ class Captures:
 
     async def _find(self, event: PlannedEvent, destination: Destination) -> Opened | None:
         """Returns the committed copy of `event` if this organization has already captured it, or
-        else None. `destination` is the category whose key encrypts the event.
+        else None. `destination` identifies the key that encrypts the event.
 
         Raises `EpcisProblem` (409) if it has captured a different event with the same ID.
         """

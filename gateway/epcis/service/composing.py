@@ -95,8 +95,8 @@ class Composer:
         return planned
 
     def check_fits(self, events: Sequence[PlannedEvent]) -> None:
-        """Raises `EpcisProblem` if `events` do not fit in one transaction, or if they name hidden
-        serial numbers whose product key this organization lacks."""
+        """Raises `EpcisProblem` if `events` do not fit in one transaction, or if they have serial
+        numbers that must be hashed with a manufacturer's key that this organization lacks."""
         if len(events) > TRANSACTION_EVENTS_MAX:
             raise too_many_events(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
@@ -107,7 +107,7 @@ class Composer:
         if sum(weights) > maximum:
             raise _limit_exceeded(
                 "epcis.too_heavy",
-                f"the events have a total weight of {sum(weights)}, which exceeds "
+                f"the events could cause {sum(weights)} ledger writes, which exceeds "
                 f"transaction_weight_max ({maximum})",
                 fix="send fewer events, or use GS1-Capture-Error-Behaviour: proceed",
             )
@@ -122,8 +122,8 @@ class Composer:
             return 0
 
     def destination(self, event: PlannedEvent) -> Destination:
-        """Returns the owner and category under whose key the event's document is encrypted. Events
-        that different sets of members may read go into different categories."""
+        """Returns the owner and record category that select the encryption key for `event`. Each
+        set of members that may read events has its own category, and therefore its own key."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
@@ -142,8 +142,8 @@ class Composer:
         corrected: Mapping[PlannedEvent, bytes],
     ) -> list[CapturedEvent]:
         """Adds a capture action to `builder` for each (event, encryption key) pair. `corrected`
-        maps error declarations to the ledger keys of the events that they correct. An invalid event
-        raises `InvalidMessage` with a field path such as `actions[2].items`."""
+        maps each error declaration to the ledger's hash of the event that it declares wrong. An
+        invalid event raises `InvalidMessage` with a field path such as `actions[2].items`."""
         captured = []
         for index, (each, key) in enumerate(events):
 
@@ -161,14 +161,14 @@ class Composer:
         return captured
 
     def action_of(self, event: PlannedEvent) -> SupplyCapture:
-        """Returns the `supply.capture` action for `event`, with placeholders for its ledger key and
-        encrypted document. Use it to inspect the action, not to submit it."""
+        """Returns the `supply.capture` action for `event`, with placeholders for the event's
+        identifying hash and encrypted document. Use it to inspect the action, not to submit it."""
         return self.facts(event, _NO_KEY, NO_CONTENT)
 
     def facts(self, event: PlannedEvent, named: bytes, content: EventContent) -> SupplyCapture:
-        """Returns the `supply.capture` action for `event`. `named` is its ledger key, and `content`
-        describes its encrypted document. Raises `EpcisProblem` (422) if the event has packs with
-        hidden serial numbers and this organization lacks the product key."""
+        """Returns the `supply.capture` action for `event`. `named` is the hash under which the
+        ledger will store it, and `content` describes its encrypted document. Raises `EpcisProblem`
+        (422) if this organization lacks the key needed to hash the event's serial numbers."""
         parsed = event.parsed()
         parties = parties_of(self._submitter.backend.store.state, parsed)
         hidden: dict[str, bytes] = {}
@@ -179,7 +179,8 @@ class Composer:
         return event.action(parsed, named, content, parties, hidden)
 
     def recordings(self, event: PlannedEvent, code: str) -> tuple[PlannedEvent, ...]:
-        """Returns the substitutes to try for `event`, which the ledger rejected with `code`."""
+        """Returns the events to try in place of `event`, which the ledger rejected with the error
+        `code`, so that recalls still find the goods or their use is blocked."""
         parties = parties_of(self._submitter.backend.store.state, event.parsed())
         return recordings(event, code, parties, self._submitter.clock.wall_ms())
 

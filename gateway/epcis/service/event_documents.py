@@ -29,7 +29,7 @@ EVENT_BYTES_MAX: Final = 8 << 20
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Opened:
-    """A decrypted EPCIS event, with its event number, ledger entry and category key."""
+    """A decrypted EPCIS event, with its sequence number, ledger entry and encryption key."""
 
     number: int
     entry: EventEntry
@@ -38,15 +38,15 @@ class Opened:
     event: dict[str, Value]
 
     def as_result(self, *, differs: bool) -> ResultEvent:
-        """Returns the event in the form used for responses. `differs` is true if its document
-        contradicts its facts on the ledger."""
+        """Returns the event in the form used for responses. `differs` is true if its decrypted JSON
+        contradicts the fields that the ledger has in plaintext."""
         vouched_by = self.entry.organization if self.entry.vouched else None
         return ResultEvent(self.event, self.entry.recorded_ms, differs, vouched_by)
 
 
 class Committed(NamedTuple):
-    """Identifies a committed event by its transaction's `sender`, its ledger `key`, and whether it
-    is a `binding` event."""
+    """Identifies a committed event. `sender` signed its transaction, and `key` is the hash under
+    which the ledger stores it. `binding` is true if it changes the custody or status of goods."""
 
     sender: bytes
     key: bytes
@@ -68,7 +68,7 @@ class EventDocuments:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
-        """Returns the event numbers of `committed`, except any not yet on this node. Blocking."""
+        """Returns the sequence numbers of the `committed` events that this node has. Blocking."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             found = []
@@ -84,7 +84,7 @@ class EventDocuments:
     ) -> T:
         """Returns the result of calling `use`, in a thread, on the decrypted events with these
         `numbers`. An event that is not downloaded yet appears as `Missing`. Events that are invalid
-        or not sealed to this organization are skipped."""
+        or that this organization cannot decrypt are skipped."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
@@ -106,7 +106,7 @@ class EventDocuments:
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
         """Returns the ledger entries of the events with these `numbers` (None if not on this node
-        yet), and whether this node has downloaded the category key of each of their documents."""
+        yet), and, for each key that encrypts these events, whether this node has downloaded it."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: EVENT.get(state, number) for number in numbers}

@@ -19,17 +19,18 @@ from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""The most (field, value) pairs indexed per event. A query for any further pair misses it."""
+"""The most (field, value) pairs indexed per event. Queries cannot find an event by the rest."""
 WORD_BYTES_MAX: Final = 2_048
 """Lists such as `/bizSteps` omit longer values. PostgreSQL can index only about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""If a query condition matches fewer events than this, the search starts from those events."""
+"""If a query condition matches fewer events than this, only those are checked against the rest."""
 PERIOD_EVENTS_MAX: Final = 100_000
-"""A search may start from the events in its time range if there are fewer than this."""
+"""If a query's time range has fewer events than this, the search may check just those events
+instead of scanning the index in chain order."""
 MERGED_TERMS_MAX: Final = 16
-"""When a search scans the index in chain order, its condition with the fewest values runs as one
-SQL query per value, up to this many. With more, it runs as one query whose results are sorted."""
+"""The most values of one search condition that are each looked up by a separate SQL query, which
+reads events in chain order without sorting. More values share one query, which must sort."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -58,8 +59,9 @@ SCHEMA: Final = Schema(
 
 
 class Listing(NamedTuple):
-    """One event's rows in the event index. `keys` are its hashed index terms, and `words` has
-    (hash, field, value) for the lists such as `/bizSteps`."""
+    """One event's rows in the event index. `keys` are its hashed (field, value) pairs for
+    searching. `words` has (hash, field, value) for the values that routes such as `/bizSteps`
+    list."""
 
     number: int
     event_ms: int
@@ -77,7 +79,8 @@ class Position(NamedTuple):
 
 
 class Candidate(NamedTuple):
-    """An event that may match a query. `differs` is true if its document contradicts the ledger."""
+    """An event that may match a query. `differs` is true if its decrypted JSON contradicts the
+    fields that the ledger has in plaintext."""
 
     position: Position
     differs: bool
@@ -104,7 +107,7 @@ class EventIndex:
         self, number: int, event: Event, event_ms: int, recorded_ms: int, *, differs: bool
     ) -> Listing:
         """Returns the event index's rows for `event`. The number and times come from the ledger,
-        and `differs` is true if the document contradicts the ledger."""
+        and `differs` is true if `event` contradicts the fields that the ledger has in plaintext."""
         words = tuple(
             (self._database.keys.number("event word", facet, name), facet, raw)
             for facet, name, written in list_members(event)
@@ -164,7 +167,8 @@ class EventIndex:
         return [each for each in numbers if (each,) not in known]
 
     def bound(self) -> int:
-        """Returns the highest indexed event number, or 0. Paging uses it to ignore later events."""
+        """Returns the highest sequence number of an indexed event, or 0 if there is none. A query's
+        later pages ignore events that were numbered after its first page."""
         with self._database.reading() as rows:
             return rows.value("SELECT max(number) FROM event") or 0
 
@@ -203,9 +207,10 @@ class EventIndex:
         *,
         timed: bool = True,
     ) -> list[Candidate]:
-        """Returns the next events after `position` that may match `query`, ignoring those numbered
-        above `bound`. Results are sorted as the query asks, except that sorting by a user-defined
-        field is left to the caller. If `timed`, a slow search raises `TooCostly`."""
+        """Returns up to `count_max` events that may match `query`, continuing after `position` (the
+        end of the previous page) and ignoring sequence numbers above `bound`. Results are sorted as
+        the query asks, except that sorting by a user-defined field is left to the caller. If
+        `timed`, a slow search raises `TooCostly`."""
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
@@ -246,7 +251,7 @@ class _Planner:
 
     def statements(self, criteria: Sequence[Sequence[int]]) -> list[str]:
         """Returns SQL statements that together select the events that may match. Each criterion is
-        a list of hashed index terms, and an event must have at least one from each list."""
+        a list of hashed (field, value) pairs, and an event must have one or more from each list."""
         used = [_in_use(self._rows, keys, f"number {self._between}") for keys in criteria]
         if not all(used):
             return []
@@ -319,8 +324,8 @@ class _Planner:
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
-    """Returns the hashed index terms in `keys` that occur in some event. `rows` is a database
-    transaction, and `numbers` is an SQL condition that restricts the event numbers."""
+    """Returns those `keys` (hashed field-value pairs) that occur in some event. `rows` is a
+    database transaction, and `numbers` is an SQL condition that restricts the event numbers."""
     found: list[int] = []
     is_used = _any_term(f"t.key = v.column1 AND t.{numbers}")
     for start in range(0, len(keys), _KEYS_AT_ONCE):

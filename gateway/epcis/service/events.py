@@ -1,7 +1,7 @@
 """Runs event queries by finding candidates in the index and checking their decrypted documents.
 
-An event is indexed only if its key is sealed to the organization, so no further access check is
-needed unless the organization is suspended.
+An event is indexed only if the organization was given its key, so no further access check is needed
+unless the organization is suspended.
 """
 
 import asyncio
@@ -69,8 +69,8 @@ class Events:
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """Returns the events and error declarations with this `event_id` that the gateway can read.
 
-        An event that is not indexed yet is found only if this gateway captured it, and it is either
-        readable by all members or encrypted with the category key `key`.
+        Besides searching the event index, looks on the ledger for events that this gateway captured
+        but has not indexed yet. That finds those that all members can read or that `key` encrypts.
         """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
@@ -96,7 +96,8 @@ class Events:
         *,
         complete: bool = False,
     ) -> Page:
-        """Returns the next `events_max` matches after `position`, up to event number `bound`.
+        """Returns up to `events_max` matches of `query`, continuing after `position` (the end of
+        the previous page) and ignoring sequence numbers above `bound`.
 
         The page ends early once `SCANNED_EVENTS_MAX` events have been decrypted. Events that are
         not downloaded yet are skipped. If `complete` is set, they raise `Busy` instead, and the

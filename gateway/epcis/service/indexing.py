@@ -28,7 +28,8 @@ BATCH_EVENTS: Final = 256
 RETRY_S: Final = 1.0
 
 Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
-"""Returns whether an event's document contradicts its ledger entry. Also takes its category key."""
+"""A function of (decrypted event, ledger entry, encryption key) that returns whether the event
+contradicts its entry."""
 
 
 class EventIndexer:
@@ -62,7 +63,7 @@ class EventIndexer:
             await self._add_absent(part, seen=part)
 
     async def add(self, committed: Sequence[Committed]) -> None:
-        """Indexes just-captured events early, so that the caller can query them immediately."""
+        """Indexes the newly `committed` events right away, so that the caller can query them."""
         numbers = await self._backend.in_thread(lambda: self._documents.numbers(committed))
         await self._add_absent(numbers, seen=())
 

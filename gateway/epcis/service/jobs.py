@@ -44,7 +44,7 @@ _CONTEXT: Final = "capture job"
 class JobError(Redacted, frozen=True):
     """The reason that an event was not captured. `index` is its position in the request, or None if
     the error applies to all events, and `field` points to the cause. `recorded` is true if the
-    gateway committed a substitute for the rejected event."""
+    gateway committed another event in its place, to keep track of the goods."""
 
     exception: str
     code: str
@@ -75,9 +75,10 @@ class JobError(Redacted, frozen=True):
 
 
 class Job(Redacted, frozen=True):
-    """A background job that captures the events of one request. `to_do` has them all until it ends.
-    Then `captured` counts the committed ones, and `exported` those that left the consortium. If the
-    events came in an outside supplier's file, `record` is the ID of the record with that file."""
+    """A background job that captures the events of one request. `to_do` has all of the events until
+    the job ends. Then `captured` counts the committed events, and `exported` those that shipped
+    goods out of the consortium. If the events came in a file from a supplier outside the
+    consortium, `record` is the ID of the record that stores the file."""
 
     id: JobId
     caller: PrincipalId

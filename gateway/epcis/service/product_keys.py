@@ -22,7 +22,7 @@ from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissin
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 KEYS_MAX: Final = 65_536
-"""Size of the least-recently-used cache of product keys."""
+"""Size of the least-recently-used cache of the keys that hide products' serial numbers."""
 
 
 class ProductKeys:
@@ -34,14 +34,15 @@ class ProductKeys:
         self._lock = Lock()
 
     def hidden_in(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serial numbers to its product key, or to None if
-        this organization lacks the key. Raises `Busy` if this node has yet to download one of the
-        keys."""
+        """Maps each GTIN in `event` whose serial numbers are hashed on the chain to its hashing
+        key, or to None if this organization lacks the key. Raises `Busy` if this node has yet to
+        download one of the keys."""
         return self._hidden(serials_named(event))
 
     def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serial numbers to its product key, or to None if
-        this organization lacks the key or this node has yet to download it. Never raises `Busy`."""
+        """Maps each GTIN in `event` whose serial numbers are hashed on the chain to its hashing
+        key, or to None if this organization lacks the key or this node has yet to download it.
+        Never raises `Busy`."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:
@@ -51,8 +52,9 @@ class ProductKeys:
         return found
 
     def key(self, gtin: str) -> bytes | None:
-        """Returns the product key of `gtin`, or None if there is none or this organization lacks
-        it. Raises `Busy` if this node has yet to download the key."""
+        """Returns the key with which the serial numbers of `gtin` are hashed on the chain, or None
+        if there is none or this organization lacks it. Raises `Busy` if this node has yet to
+        download the key."""
         return self._hidden((gtin,)).get(gtin)
 
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:

@@ -1,7 +1,7 @@
 """Collects the contents of a shipment file, the EPCIS XML that tells a customer what was shipped.
 
-The ledger says which goods were shipped. Event documents add only what it lacks: locations, hidden
-serial numbers and the lengths of company prefixes.
+The ledger says which goods were shipped. The decrypted events add only what it lacks: locations,
+the lengths of GS1 company prefixes, and the serial numbers that the ledger has only as hashes.
 """
 
 import uuid
@@ -56,11 +56,11 @@ class Shipments:
     affirms: bool
 
     async def file(self, event_id: str) -> bytes:
-        """Returns the shipment file for one of this organization's shipping events.
+        """Returns the EPCIS XML file that describes one of this organization's shipping events.
 
         Raises `EpcisProblem`: 404 if there is no such event or it was declared an error, and 409 if
-        a hidden serial number or `parties_file` cannot be read. Raises `Busy` until this node has
-        downloaded the events.
+        `parties_file` cannot be read or a serial number is known only as a hash. Raises `Busy`
+        until this node has downloaded the events that the file is built from.
         """
         shipping = next(filter(self._is_ours, await self.events.existing(event_id)), None)
         if shipping is None:
@@ -200,7 +200,7 @@ class _Documents:
 
     def event(self, load: Load, time_ms: int) -> FileEvent:
         """Returns the shipment file's packing event for `load`, which is one container with the
-        items and quantities in it. Its event time is `time_ms`, and its event ID is empty."""
+        items and quantities in it. The event has the time `time_ms`, and no ID yet."""
         items = [self.identifier(each) for each in load.items]
         quantities = [
             Quantity(

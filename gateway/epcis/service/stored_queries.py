@@ -50,10 +50,10 @@ class NamedQuery(Redacted, frozen=True):
 class Subscription(Redacted, frozen=True):
     """A stored webhook subscription. An empty `schedule` means immediate delivery.
 
-    `sent` is the number of the last event handled, and `sent_ms` is its record time, which detects
-    whether the number now belongs to another event because the network lost blocks. Events recorded
-    before `initial_ms` are skipped. `notified_ms` is the time of the last confirmed delivery, or
-    None.
+    `sent` is the sequence number of the last event handled, and `sent_ms` is when that event was
+    committed. If the network loses blocks and reuses the number, the differing time reveals it.
+    Events committed before `initial_ms` are skipped. `notified_ms` is the time of the last
+    confirmed delivery, or None.
     """
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]

@@ -41,9 +41,9 @@ _TOKENS_KEY: Final = b"epcis tokens"
 
 @dataclass(frozen=True, slots=True)
 class EpcisSettings:
-    """The operator's EPCIS settings. `binding` says whether events are captured as binding events
-    or only as recordings. `hosts` are the allowed webhook hosts, and `visibility` is the default
-    for who can decrypt captured events."""
+    """The operator's EPCIS settings. If `binding` is true, captured events change the custody and
+    status of goods on the ledger. Otherwise, they are only recorded. `hosts` are the allowed
+    webhook hosts, and `visibility` is the default for who can decrypt captured events."""
 
     binding: bool = True
     hosts: tuple[str, ...] = ()

@@ -322,8 +322,8 @@ def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[Deriv
 
 @ROUTES.get(endpoints.PRODUCT, COMMON_DATA, _GTIN)
 async def get_product(call: Call) -> ProductDetails:
-    """Returns a product's manufacturer, temperature limits and recalls, and which members can read
-    its hidden serial numbers."""
+    """Returns a product's manufacturer, temperature limits and recalls. If its serial numbers are
+    hashed on the chain, also lists the members that were given the key."""
     gtin = call.arguments["gtin"]
 
     def read(state: StateReader) -> ProductDetails:
@@ -406,8 +406,9 @@ async def list_dispensings(call: Call) -> Page[Dispensing]:
 async def dispensings_of(
     call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
 ) -> Page[Dispensing]:
-    """Returns a page of the events in which `member` dispensed goods that are affected by the
-    recall in the request's URL. `index` is the dispensing index or the table of exports."""
+    """Returns a page of the events in which `member` gave out goods that the recall in the
+    request's URL affects. `index` is the ledger table to read: that of goods given to patients, or
+    that of goods sold outside the consortium."""
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
@@ -432,9 +433,9 @@ async def dispensings_of(
 def _dispensed_items(
     state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
 ) -> tuple[str, ...]:
-    """Returns the items in a dispensing event that belong to or contain the recalled lot. If there
-    are none, returns the container that the event names, if any. `action_at` finds the action that
-    captured the event."""
+    """Returns the items in the event `dispensing` that belong to or contain the recalled lot. If
+    there are none, returns the container that the event names, if any. `action_at` finds the ledger
+    action that captured the event."""
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
