@@ -20,7 +20,7 @@ from chain.transport import transport_key
 from chain.types import Signature
 
 CARD_PRINCIPALS_MAX: Final = 8
-"""The most principals on a member card. An administrator enrolls any others later."""
+"""The maximum number of principals on a member card. An administrator enrolls any others later."""
 _NO_NETWORK: Final = bytes(32)
 
 

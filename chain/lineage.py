@@ -27,8 +27,8 @@ from chain.types import Hash, MemberId
 from chain.validators import VALIDATORS_MAX, ValidatorSet
 
 LINEAGE_MAX: Final = 10_000
-"""The most changes to the validator set in a network's lifetime. The ledger rejects any further
-change."""
+"""The maximum number of changes to the validator set in a network's lifetime. The ledger rejects
+any further change."""
 PROOF_BYTES_MAX: Final = 256 << 20
 """The size limit of a receipt or state proof. It fits the longest lineage, in binary or JSON."""
 

@@ -65,7 +65,7 @@ class ValidatorSet:
         self.validators = ordered
         self.n: Final = len(ordered)
         self.f: Final = faults_max(self.n)
-        """The most Byzantine validators that the set tolerates."""
+        """The maximum number of Byzantine validators that the set tolerates."""
         self._keys = {validator.member: validator.public_key for validator in ordered}
 
     @property

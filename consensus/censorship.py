@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 WATCHED_MEMBER_MAX: Final = 256
-"""The most pending transactions per member that are monitored for censorship."""
+"""The maximum number of pending transactions per member that are monitored for censorship."""
 PASSED_OVER_BLOCKS: Final = 2
 
 

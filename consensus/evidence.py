@@ -17,7 +17,8 @@ from consensus.messages import NewView, Prepare, PrePrepare, Signed
 MESSAGES_PER_AUTHOR_MAX: Final = 64
 AUTHORS_MAX: Final = 2 * VALIDATORS_MAX
 EVIDENCE_AUTHOR_MAX: Final = 8
-"""The most proofs of equivocation kept per validator, so that none crowds out the others."""
+"""The maximum number of proofs of equivocation kept per validator, so that none crowds out the
+others."""
 EVIDENCE_MAX: Final = EVIDENCE_AUTHOR_MAX * AUTHORS_MAX
 _KINDS: Final = (PrePrepare, Prepare, Commit)
 _Slot = tuple[type[PrePrepare | Prepare | Commit], int, int]

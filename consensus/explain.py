@@ -199,9 +199,11 @@ def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | No
 
 
 VALIDATOR_CANDIDATES_MAX: Final = 2
-"""The most blocks that one validator's messages can make a replica store at one height."""
+"""The maximum number of blocks that one validator's messages can make a replica store at one
+height."""
 OWN_CANDIDATES_MAX: Final = 4
-"""The most blocks that a replica's own votes refer to: proposed, accepted, prepared, certified."""
+"""The maximum number of blocks that a replica's own votes refer to: proposed, accepted, prepared,
+certified."""
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:

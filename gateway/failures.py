@@ -26,7 +26,7 @@ from node.backend import Backend
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
 STATUS_FAILURES_MAX: Final = 20
-"""The most block consumer failures that `medlock status` lists."""
+"""The maximum number of block consumer failures that `medlock status` lists."""
 RETRY_S_MIN: Final = 60.0
 RETRY_S_MAX: Final = 3_600.0
 

@@ -81,7 +81,7 @@ class BatchConsumer(Protocol):
     It receives them as one merged block with the first block's height and timestamp."""
 
     batch_actions: int
-    """The most actions in a batch of merged blocks. A single block may have more."""
+    """The maximum number of actions in a batch of merged blocks. A single block may have more."""
 
 
 class CursorStore(Protocol):

@@ -48,7 +48,8 @@ store. To limit that cost, the pause between rounds grows by one second per this
 CHECK_ROUNDS: Final = 60
 """How often an idle node checks the object store, in rounds of `ROUND_S` seconds."""
 RETRIED_MAX: Final = 128
-"""The most awaited attachments that one periodic check looks for in the object store."""
+"""The maximum number of awaited attachments that one periodic check looks for in the object
+store."""
 ERASURE_ROUNDS: Final = 40
 """How many rounds of `ROUND_S` seconds to wait for the object store to confirm an erasure."""
 RECONCILE_ROUNDS: Final = 172_800

@@ -27,12 +27,14 @@ class GossipLimits:
 
     full_push_validators_max: int = 8
     batch_bytes_max: int = 1 << 20
-    """The most bytes of transactions in one message. A single transaction may exceed it."""
+    """The maximum number of bytes of transactions in one message. A single transaction may exceed
+    it."""
     batch_items_max: int = 1_024
     waiting_ids_max: int = 65_536
     asked_ids_max: int = 8_192
     bytes_per_s: int = 64 << 20
-    """The most bytes of gossip sent to one peer per second, however much that peer requests."""
+    """The maximum number of bytes of gossip sent to one peer per second, however much that peer
+    requests."""
     response_s: float = 2.0
     """How long to wait for a requested transaction before asking another peer that has it."""
 

@@ -36,7 +36,7 @@ class Limits:
     handshake_s: float = 5.0
     """The time allowed to set up a connection: TLS, the HTTP upgrade and the handshake."""
     handshakes_max: int = 128
-    """The most concurrent inbound handshakes. The oldest is dropped for a new one."""
+    """The maximum number of concurrent inbound handshakes. The oldest is dropped for a new one."""
     certificate_overlap_s: float = 600.0
     """How long a peer's replaced TLS certificate is still accepted, so that the peer can
     restart."""

@@ -25,7 +25,7 @@ EVIDENCE_ITEMS_MAX: Final = 64
 EVIDENCE_BYTES_MAX: Final = 1_024
 DAYS_LEFT_MAX: Final = 36_500
 CHUNK_BYTES_MAX: Final = 4 << 20
-"""The most bytes of attachment content in one response to a peer."""
+"""The maximum number of bytes of attachment content in one response to a peer."""
 
 
 class Kind(IntEnum):

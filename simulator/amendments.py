@@ -1,4 +1,5 @@
-"""Makes simulated administrators pass parameter changes and rule activations, with retries."""
+"""Makes simulated administrators vote to change network parameters or to activate a new version of
+the ledger rules. They keep trying until the proposal passes."""
 
 from dataclasses import dataclass, field
 
@@ -33,8 +34,8 @@ class Amendments:
         self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
-        """Makes the members vote for the rules activation `subject`, even if too few nodes run
-        software that supports the new rules."""
+        """Makes the members vote to activate the version of the ledger rules in `subject`, even if
+        too few nodes run software that supports it."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
         self._request(subject)
 

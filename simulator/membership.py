@@ -17,8 +17,9 @@ from simulator.consortium import announce_action
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The most membership changes pending at a time. It is small because each admission or removal can
-double the number of validator sets that could result, all of which are checked for safety."""
+"""The maximum number of membership changes pending at a time. It is small because each admission or
+removal can double the number of validator sets that could result, all of which are checked for
+safety."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",

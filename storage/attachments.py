@@ -47,7 +47,8 @@ INDEX_CACHE_BYTES: Final = 8 << 20
 INDEX_BUFFER_BYTES: Final = 8 << 20
 """The size of the attachment index's write buffer. It is small, as the entries are tiny."""
 ERASED_BATCH_MAX: Final = 128
-"""The most attachments erased in one batch, which limits how long the store stays locked."""
+"""The maximum number of attachments erased in one batch, which limits how long the store stays
+locked."""
 _ERASED: Final = b""
 """Stored in place of an attachment's location to mark it as permanently erased."""
 

@@ -21,7 +21,8 @@ LARGE_BYTES_MIN: Final = 256 << 10
 """Attachments of at least this size get their own file."""
 CHUNK_BYTES: Final = 1 << 20
 UNSYNCED_BYTES_MAX: Final = 8 << 20
-"""The most bytes that an erasure overwrites between syncs, because a long sync delays votes."""
+"""The maximum number of bytes that an erasure overwrites between syncs, because a long sync delays
+votes."""
 OWN_FILE: Final = 0
 """The pack file number that marks an attachment as stored in a file of its own."""
 OWN_OBJECT: Final = 0xFFFF_FFFF

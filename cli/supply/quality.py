@@ -304,7 +304,7 @@ def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
 
 @click.group()
 def quarantine() -> None:
-    """Place goods in quarantine and release them."""
+    """Manage quarantines, which block the use of goods."""
 
 
 @quarantine.command()

@@ -46,7 +46,8 @@ ALERTS: Final = {
 }
 MILLI: Final = 1_000
 ITEMS_SHOWN_MAX: Final = 3
-"""The most items that `supply alerts` prints per rejected transaction. `--json` lists them all."""
+"""The maximum number of items that `supply alerts` prints per rejected transaction. `--json` lists
+them all."""
 NOT_OPENED: Final = "this wallet cannot decrypt the document, or it was erased"
 UNKNOWN_CODES: Final = frozenset({"item.unknown", "lot.unknown"})
 

@@ -40,8 +40,9 @@ from client.fhir_json import Number, Value
 
 VERSION: Final = "CBV2.0"
 EXPANDED_CHARS_MAX: Final = 16 << 20
-"""The most characters to which an event's extensions and prefixes may expand. The canonical form
-repeats a field's name for each value and a prefix's IRI for each use, so it can dwarf the event."""
+"""The maximum number of characters to which an event's extensions and prefixes may expand. The
+canonical form repeats a field's name for each value and a prefix's IRI for each use, so it can
+dwarf the event."""
 EXPONENT_MAX: Final = 999
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

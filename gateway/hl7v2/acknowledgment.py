@@ -9,7 +9,8 @@ from typing import Final
 from gateway.hl7v2.message import Problem, Segment
 
 PROBLEMS_MAX: Final = 10
-"""The most error segments in an acknowledgment. Some clients read only its first 4 KiB."""
+"""The maximum number of error segments in an acknowledgment. Some clients read only its first 4
+KiB."""
 
 
 def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_ms: int) -> bytes:

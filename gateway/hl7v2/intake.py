@@ -53,8 +53,8 @@ VERSION_TAG: Final = "urn:medlock:hl7v2-version"
 """The system of the `meta.tag` in which the intake stores the number of each version that it
 writes. If the tag is missing or has another number, the version came from a FHIR update."""
 EDITS_MAX: Final = 16
-"""The most earlier versions of a resource that are examined to tell whether a message would only
-undo updates that were made through the FHIR API."""
+"""The maximum number of earlier versions of a resource that are examined to tell whether a message
+would only undo updates that were made through the FHIR API."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",

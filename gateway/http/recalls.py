@@ -30,8 +30,8 @@ from storage.errors import AttachmentErased
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
-"""The most dispensing events per page. Each must be checked against every patient ID in the
-request."""
+"""The maximum number of dispensing events per page. Each must be checked against every patient ID
+in the request."""
 _BODY_BYTES_MAX: Final = 1 << 20
 RECALL_ROUTES: Final = Router()
 

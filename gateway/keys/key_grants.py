@@ -68,7 +68,7 @@ class KeyGranter:
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the keys that the accesses in `block` need, in as few transactions as possible.
 
-        If an organization has opened unusually many emergencies, logs a warning of possible abuse.
+        If an organization uses emergency access unusually often, logs a warning of possible abuse.
         The keys are still granted, because a major accident also causes many emergencies.
         """
         accesses = list(_logged_accesses(block))
@@ -84,7 +84,8 @@ class KeyGranter:
             await self._grant([one])
 
     def _warn_of_surges(self, emergencies: Sequence[bytes]) -> None:
-        """Logs a warning for each other organization that opened unusually many emergencies."""
+        """Logs a warning about any other organization that has used emergency access to patient
+        records unusually often."""
         recent: dict[str, int] = {}
         with self._submitter.backend.store.snapshot() as state:
             for each in emergencies:

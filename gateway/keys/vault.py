@@ -51,7 +51,8 @@ _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
 _RETIRED: Final = 3
 CORRECTIONS_MAX: Final = 1_024
-"""The most changes of personal details remembered per Patient record. The oldest are dropped."""
+"""The maximum number of changes of personal details remembered per Patient record. The oldest are
+dropped."""
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
 """The vault key's size in bytes. Half is for database encryption, and half for deriving IDs."""

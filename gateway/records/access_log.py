@@ -29,7 +29,8 @@ WAITING_MAX: Final = 4_096
 BATCH_WEIGHT_SHARE: Final = 2
 """A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
-"""The most state writes in one batch of accesses, because a large batch delays the next reads."""
+"""The maximum number of state writes in one batch of accesses, because a large batch delays the
+next reads."""
 SMALL_WEIGHT_MAX: Final = 64
 """Access log transactions up to this weight are signed in the event loop, as a thread is slower."""
 _FRAME_BYTES: Final = 1_024

@@ -26,8 +26,8 @@ from storage.errors import (
 )
 
 WHOLE_BYTES_MAX: Final = 64 << 20
-"""The most bytes that one read decrypts in memory, for all of its records together. A record that
-does not fit fails with `TooLarge`."""
+"""The maximum number of bytes that one read decrypts in memory, for all of its records together. A
+record that does not fit fails with `TooLarge`."""
 
 
 @dataclass(frozen=True, slots=True)

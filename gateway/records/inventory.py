@@ -28,7 +28,8 @@ from node.backend import Backend
 
 OWNERS_MAX: Final = 2_048
 NOTED_MAX: Final = 1 << 18
-"""The most record IDs that are cached. Beyond that, the least recently used owners are dropped."""
+"""The maximum number of record IDs that are cached. Beyond that, the least recently used owners are
+dropped."""
 BEHIND_BLOCKS_MAX: Final = 256
 """The cache of unindexed records is discarded if it falls more than this many blocks behind."""
 _WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)

@@ -66,8 +66,8 @@ from node.backend import Busy
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDS_KEY: Final = b"moved"
 RECORDS_MAX: Final = 65_536
-"""The most records of one pseudonym that a separation examines, which limits its memory. Any
-further records stay where they are, and are reported as unclear."""
+"""The maximum number of records of one pseudonym that a separation examines, which limits its
+memory. Any further records stay where they are, and are reported as unclear."""
 _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 

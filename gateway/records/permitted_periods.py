@@ -22,7 +22,8 @@ ANY_STAFF: Final = b""
 END_MS: Final = (1 << 43) - 1
 """The end of an open-ended period: the latest time (in 2248) that fits into a row id."""
 GRANTEES_MAX: Final = 4_096
-"""The most different grantees that one patient's consents can name before `named_staff` fails."""
+"""The maximum number of different grantees that one patient's consents can name before
+`named_staff` fails."""
 _DECISION_COST: Final = 10
 """For estimating query cost: one access decision takes as long as examining this many consents."""
 

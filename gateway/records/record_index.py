@@ -64,7 +64,8 @@ from node.containment import failing, in_short
 BATCH_RECORDS_MAX: Final = 128
 """Maximum number of records decrypted and indexed per batch."""
 BATCH_BYTES: Final = 1 << 20
-"""The most record content that is indexed at once. Parsed JSON can take 50 times as much memory."""
+"""The maximum number of bytes of record content that are indexed at once. Parsed JSON can take 50
+times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
 CURSOR: Final = "catalogue"

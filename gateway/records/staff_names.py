@@ -35,7 +35,8 @@ NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16
 """A reader's name is sealed to the patient and to at most this many of the patient's proxies."""
 APPOINTMENTS_SCAN_MAX: Final = 1_024
-"""The most appointments, including ended ones, that are read to find a patient's proxies."""
+"""The maximum number of appointments, including ended ones, that are read to find a patient's
+proxies."""
 TRANSACTION_NAMES_MAX: Final = 16
 
 

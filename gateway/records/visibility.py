@@ -107,11 +107,11 @@ that it affects."""
 ID_SHIFT: Final = 20
 """The number of bits by which a write time is shifted left to form a search index row id."""
 UPDATE_COST_MAX: Final = 10_000
-"""The most consents that are examined to precompute who may see one patient's records. The
-remaining permissions are computed when a search needs them."""
+"""The maximum number of consents that are examined to precompute who may see one patient's records.
+The remaining permissions are computed when a search needs them."""
 SEARCH_COST_MAX: Final = 500_000
-"""The most consents that a search examines to compute the permissions that were not precomputed.
-Past this limit, the records of the remaining patients stay hidden from that search."""
+"""The maximum number of consents that a search examines to compute the permissions that were not
+precomputed. Past this limit, the records of the remaining patients stay hidden from that search."""
 STEP_PATIENTS_MAX: Final = 32
 """Maximum number of patients whose permissions are updated per database transaction."""
 RETRY_MS: Final = 60_000

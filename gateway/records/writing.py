@@ -36,7 +36,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """The rejection codes that mean a write's keys became outdated before it was committed."""
 OPENED_CATEGORIES_MAX: Final = 256
-"""The most category keys that the gateway creates in one transaction. Others go in later ones."""
+"""The maximum number of category keys that the gateway creates in one transaction. Others go in
+later ones."""
 
 T = TypeVar("T")
 

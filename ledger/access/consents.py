@@ -31,11 +31,11 @@ from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
 
 ENDED_MAX: Final = 64
-"""The most earlier permissions that a new denial revokes. This is enough for all of them unless the
-consortium raises its limit on active consents per grantee."""
+"""The maximum number of earlier permissions that a new denial revokes. This is enough for all of
+them unless the consortium raises its limit on active consents per grantee."""
 COPIED_CONSENTS_MAX: Final = 80
-"""The most active consents that are searched for denials to copy when a separation or join moves a
-patient's records. If the patient has more, the identity change is rejected."""
+"""The maximum number of active consents that are searched for denials to copy when a separation or
+join moves a patient's records. If the patient has more, the identity change is rejected."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:

@@ -218,7 +218,7 @@ def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
 
 
 def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
-    """Returns True if this emergency was one of unusually many that its organization opened."""
+    """Returns True if this emergency access was part of an unusual surge at its organization."""
     return entry.recent >= policies(decoded(state)).emergency_surge
 
 

@@ -49,7 +49,7 @@ DECISION_MS_MAX: Final = 30 * DAY_MS
 """How long a privacy officer has to approve an identity change, or to resume it after an objection.
 The change then expires, because its new keys may belong to an impostor."""
 WEIGHT: Final = 192
-"""The most state writes that an identity change can cause when it takes effect."""
+"""The maximum number of state writes that an identity change can cause when it takes effect."""
 
 
 def propose_keys(request: Request, action: PatientActivate | RecoveryOpen) -> None:

@@ -18,7 +18,7 @@ from ledger.schema.recovery import (
 from ledger.state import EntryReader
 
 WEIGHT: Final = 3 + HELD_PATIENTS_MAX
-"""The most state writes that recording a person's key change can cause."""
+"""The maximum number of state writes that recording a person's key change can cause."""
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:

@@ -26,8 +26,8 @@ from ledger.state import EntryReader
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
 """The kinds of principal that can be appointed as proxies. Staff cannot be."""
 PROVISIONAL_GRANTS_MAX: Final = 32
-"""The most consents and proxies that a patient can add while their first keys are provisional. The
-limit lets a single action revoke all of them if those keys are withdrawn."""
+"""The maximum number of consents and proxies that a patient can add while their first keys are
+provisional. The limit lets a single action revoke all of them if those keys are withdrawn."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:

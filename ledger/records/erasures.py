@@ -40,12 +40,14 @@ from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
-"""The most attachments that one `erasure.approve` action marks as erased."""
+"""The maximum number of attachments that one `erasure.approve` action marks as erased."""
 STEP_ENTRIES_MAX: Final = 256
-"""The most state entries that one `erasure.approve` action examines. Later actions do the rest."""
+"""The maximum number of state entries that one `erasure.approve` action examines. Later actions do
+the rest."""
 VERSIONS_CHECKED_MAX: Final = 64
-"""The most versions that the ledger reads to find which categories erasing a record affects. If a
-record has more, any legal hold blocks its erasure, and a proxy needs rights to all categories."""
+"""The maximum number of versions that the ledger reads to find which categories erasing a record
+affects. If a record has more, any legal hold blocks its erasure, and a proxy needs rights to all
+categories."""
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:

@@ -166,8 +166,8 @@ class RecordEntry(Record, frozen=True):
 
 
 SCOPED_CATEGORIES_MAX: Final = 256
-"""The most categories in a patient's `ScopeEntry`. Beyond that, a key revocation retires the keys
-of all categories, and the erasure of a further category is rejected."""
+"""The maximum number of categories in a patient's `ScopeEntry`. Beyond that, a key revocation
+retires the keys of all categories, and the erasure of a further category is rejected."""
 
 
 class CategoryScope(Record, frozen=True):

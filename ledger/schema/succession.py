@@ -17,7 +17,7 @@ Loss = Annotated[str, Meta(max_length=LOSS_MAX)]
 """A description of what is lost when a member leaves without a successor or without handing over
 all of its keys. Otherwise empty."""
 HANDOVER_KEYS_MAX: Final = 64
-"""The most keys in a handover, which is also the most that a wallet can store."""
+"""The maximum number of keys in a handover, which is also the most that a wallet can store."""
 KeyHashes = Annotated[tuple[Hash, ...], Meta(max_length=HANDOVER_KEYS_MAX)]
 
 

@@ -23,7 +23,8 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import gtin_of, is_product, product_name
 
 LINKS_MAX: Final = 256
-"""The most links between lots that one call of `link` changes. More cause a rejection."""
+"""The maximum number of links between lots that one call of `link` changes. More cause a
+rejection."""
 _END: Final = ""
 
 

@@ -68,8 +68,8 @@ from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
 PACKET_BYTES_MEMBER_MAX = 64 << 20
-"""The most bytes of one peer's packets that can wait in the engine's queue. Excess packets are
-dropped and later retransmitted."""
+"""The maximum number of bytes of one peer's packets that can wait in the engine's queue. Excess
+packets are dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
 """The bytes that each signature or transaction adds to a packet's size when the engine checks the
 sender's queue limit. This accounts for the time that verifying the packet takes."""

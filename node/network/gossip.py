@@ -39,11 +39,11 @@ OTHERS_REOFFER_S: Final = 30.0
 COMMITTED_MAX: Final = 16_384
 """How many committed transaction IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
-"""The most bytes of one peer's transactions that can wait to be validated. Excess transactions are
-dropped, and arrive later in a block or when they are announced again."""
+"""The maximum number of bytes of one peer's transactions that can wait to be validated. Excess
+transactions are dropped, and arrive later in a block or when they are announced again."""
 INBOX_BATCH_MAX: Final = 128
-"""The most transactions from peers that are validated in one batch. A batch takes about 20 ms,
-during which the validation of a proposed block may have to wait."""
+"""The maximum number of transactions from peers that are validated in one batch. A batch takes
+about 20 ms, during which the validation of a proposed block may have to wait."""
 INBOX_BATCH_BYTES_MAX: Final = 2 << 20
 """The approximate size limit of a batch of peers' transactions that are validated together."""
 HARMLESS: Final = frozenset(

@@ -54,12 +54,13 @@ from storage.errors import (
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""The most attachments queued for download for one member's transactions. The same limit applies to
-the attachments of committed blocks."""
+"""The maximum number of attachments queued for download for one member's transactions. The same
+limit applies to the attachments of committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """The queue limit for one peer's offers, which invite this node to copy a new attachment."""
 INITIAL_HASHES_MAX: Final = 1 << 14
-"""The most uncommitted attachments that are announced to a validator when it connects."""
+"""The maximum number of uncommitted attachments that are announced to a validator when it
+connects."""
 OFFER_HINTS: Final = 16
 """An offer to copy an attachment counts as this many announcements toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
@@ -69,7 +70,8 @@ DOWNLOADS_OWNER_MAX: Final = 4
 submitting member. It keeps any one peer or member from blocking the others."""
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
-"""The most requests from one peer that wait for the object store. Excess ones are dropped."""
+"""The maximum number of requests from one peer that wait for the object store. Excess ones are
+dropped."""
 POLL_S: Final = 0.1
 """How often to check whether a request for a missing attachment should be repeated."""
 OBTAIN_S: Final = 4.0

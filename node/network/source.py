@@ -19,7 +19,7 @@ HOLDINGS_MEMBER_MAX: Final = 16_384
 HOLDING_S: Final = 86_400.0
 """The minimum time for which this node remembers that a peer has announced an attachment."""
 HINTS_PER_S: Final = 1 << 15
-"""The most attachment hashes that a peer may announce per second."""
+"""The maximum number of attachment hashes that a peer may announce per second."""
 PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
 """A peer that fails an attachment request is skipped for a time that doubles up to this limit."""

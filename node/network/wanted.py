@@ -21,7 +21,8 @@ VOTE: Final = "?"
 READ: Final = "!"
 """The placeholder member ID for downloads of committed attachments that a client wants to read."""
 EXAMINED_MAX: Final = 4_096
-"""The most attachments considered for one request, to avoid blocking the event loop."""
+"""The maximum number of attachments considered for one request, to avoid blocking the event
+loop."""
 OVERDUE_S: Final = 1.0
 """How long an attachment request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25

@@ -1,4 +1,5 @@
-"""Builds a new network's genesis from member cards. No other module decides its content."""
+"""Builds a new network's genesis from member cards: the files in which the founding members publish
+their names, public keys and addresses. No other module decides the content of the genesis."""
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise

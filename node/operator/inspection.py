@@ -32,7 +32,7 @@ STEPS: Final = 256
 SCRATCH_BYTES_MIN: Final = 256 << 20
 """The free space needed to put temporary files in a node's directory while checking it."""
 LISTED_MAX: Final = 10
-"""The most damaged attachments that a report lists."""
+"""The maximum number of damaged attachments that a report lists."""
 
 
 @dataclass(frozen=True, slots=True)

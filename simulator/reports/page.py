@@ -19,9 +19,11 @@ from simulator.runtime.trace import Event
 EVENTS_MAX: Final = 20_000
 """The page draws messages only for this many of the run's latest events."""
 MARKS_MAX: Final = 10_000
-"""The most events other than messages, such as new blocks and crashes, shown on the timeline."""
+"""The maximum number of events other than messages, such as new blocks and crashes, shown on the
+timeline."""
 SPANS_MAX: Final = 5_000
-"""The most bars of each kind (views, node downtime and partitions) shown on the timeline."""
+"""The maximum number of bars of each kind (views, node downtime and partitions) shown on the
+timeline."""
 NOTE_CHARS_MAX: Final = 300
 
 ARRIVED, DROPPED, NEVER, COPY, LATE = range(5)

@@ -19,7 +19,8 @@ from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""The most (field, value) pairs indexed per event. Queries cannot find an event by the rest."""
+"""The maximum number of (field, value) pairs indexed per event. Queries cannot find an event by the
+rest."""
 WORD_BYTES_MAX: Final = 2_048
 """Lists such as `/bizSteps` omit longer values. PostgreSQL can index only about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
@@ -29,8 +30,9 @@ PERIOD_EVENTS_MAX: Final = 100_000
 """If a query's time range has fewer events than this, the search may check just those events
 instead of scanning the index in chain order."""
 MERGED_TERMS_MAX: Final = 16
-"""The most values of one search condition that are each looked up by a separate SQL query, which
-reads events in chain order without sorting. More values share one query, which must sort."""
+"""The maximum number of values of one search condition that are each looked up by a separate SQL
+query, which reads events in chain order without sorting. More values share one query, which must
+sort."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}

@@ -30,8 +30,8 @@ from node.backend import Busy
 
 OPEN_BATCH_EVENTS: Final = 64
 SCANNED_EVENTS_MAX: Final = 10_000
-"""The most events decrypted for one request. The page then ends early, or a query that needs all of
-its results at once fails."""
+"""The maximum number of events decrypted for one request. The page then ends early, or a query that
+needs all of its results at once fails."""
 RETRY_S: Final = 1.0
 
 

@@ -32,7 +32,7 @@ from node.backend import Busy
 GROUPS: Final = ("consenting", "registered")
 DELETED: Final = "deleted"
 RECORDS_MAX: Final = 5_000_000
-"""The most records in one export job. Each record takes 44 bytes of memory."""
+"""The maximum number of records in one export job. Each record takes 44 bytes of memory."""
 BATCH_PATIENTS_MAX: Final = 32
 BATCH_RECORDS: Final = 4_096
 """An export logs its accesses in batches of patients. A batch is full at this many records."""

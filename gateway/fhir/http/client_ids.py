@@ -43,7 +43,7 @@ from ledger.state import decoded
 VERSION_CONFLICT: Final = "record.version_out_of_order"
 """The ledger's rejection code for a write that lost a race with another write."""
 _LOOKUPS_MAX: Final = 1_024
-"""The most client-assigned ids that one search may look up."""
+"""The maximum number of client-assigned ids that one search may look up."""
 Name = tuple[str, str]
 """A resource type and a client-assigned id."""
 

@@ -57,7 +57,8 @@ _DAY_MS_MAX: Final = 2 * 86_400_000
 """The longest date range that counts as one day. It exceeds 24 hours to allow for clock changes."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
-"""The most patients that a human user's search may identify, since a short name can match many."""
+"""The maximum number of patients that a human user's search may identify, since a short name can
+match many."""
 
 
 async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:

@@ -41,7 +41,8 @@ from ledger.schema.person import LINKS_MAX
 from ledger.state import decoded
 
 ATTEMPTS_MAX: Final = 3
-"""The most times that a request is tried when consents or records change while it runs."""
+"""The maximum number of times that a request is tried when consents or records change while it
+runs."""
 
 
 @dataclass(frozen=True, slots=True)

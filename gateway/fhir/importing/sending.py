@@ -24,10 +24,11 @@ from gateway.fhir.model.identity import PATIENT_ALIAS
 
 RESOURCES_MAX: Final = 450
 BYTES_MAX: Final = 1 << 20
-"""The most bytes in a transaction. One resource, or one cycle of references, may exceed this."""
+"""The maximum number of bytes in a transaction. One resource, or one cycle of references, may
+exceed this."""
 SHARED_BYTES_MAX: Final = 150_000
-"""The most bytes in a transaction with several patients. Up to this size, the encrypted records are
-sent inline, so the other nodes need not fetch each one."""
+"""The maximum number of bytes in a transaction with several patients. Up to this size, the
+encrypted records are sent inline, so the other nodes need not fetch each one."""
 CONCURRENT_REQUESTS: Final = 4
 KEY_BYTES: Final = 32
 _REJECTED: Final = (400, 403, 404, 405, 409, 410, 412, 413, 422)

@@ -27,8 +27,8 @@ SHORT_ROWS: Final = 200
 """If a criterion has at most this many matches, the search scans those matches without first
 looking for a criterion that has fewer."""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""The most matches that can be sorted by a value that the index stores only as a hash, such as a
-code. Such a sort runs in memory, and the search fails if it has more matches."""
+"""The maximum number of matches that can be sorted by a value that the index stores only as a hash,
+such as a code. Such a sort runs in memory, and the search fails if it has more matches."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 

@@ -38,13 +38,14 @@ from ledger.ids import OWNER_BYTES
 SEARCH_S_MAX: Final = 10.0
 """The time limit for all SQL statements of one request, in seconds."""
 TOTAL_MAX: Final = 10_000
-"""The most matches that a search counts. Above this, the response has no total, unless the query
-asks for one, as with `_total=accurate`."""
+"""The maximum number of matches that a search counts. Above this, the response has no total, unless
+the query asks for one, as with `_total=accurate`."""
 STAMPED_MAX: Final = 10_000
 """How many changed resources a search checks to see whether its earlier pages lack a match. If more
 have changed, it assumes that they do."""
 ITERATIONS_MAX: Final = 3
-"""The most extra rounds of `:iterate` includes. If more would follow, the response warns of it."""
+"""The maximum number of extra rounds of `:iterate` includes. If more would follow, the response
+warns of it."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
 """The types listed first among a patient's records, so that the first page can give a summary."""
 _SUMMED_BITS: Final = (1 << 32) - 1

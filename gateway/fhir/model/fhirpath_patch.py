@@ -20,7 +20,7 @@ from gateway.fhir.model.primitives import is_primitive
 PATH_LENGTH_MAX: Final = 1_024
 PARTS_MAX: Final = 256
 VISITS_MAX: Final = 50_000
-"""The most elements that the paths of one patch may visit."""
+"""The maximum number of elements that the paths of one patch may visit."""
 _EQUALITY: Final = r"\s*([\w.]+|\$this)\s*=\s*'([^'\\]*)'"
 _STEP: Final = re.compile(
     r"\[(?P<index>\d{1,6})\]"

@@ -16,7 +16,7 @@ from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS
 
 ISSUES_MAX: Final = 100
-"""The most issues reported in one response. Any others are omitted."""
+"""The maximum number of issues reported in one response. Any others are omitted."""
 
 CODES_URI: Final = "urn:medlock:problem"
 """The code system of Medlock's error codes in `issue.details`."""

@@ -19,7 +19,8 @@ JSON_PATCH: Final = "application/json-patch+json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 OPERATIONS_MAX: Final = 256
 COPIED_BYTES_MAX: Final = 65_536
-"""The most bytes that a patch's `copy` operations may add, as each could double the resource."""
+"""The maximum number of bytes that a patch's `copy` operations may add, as each could double the
+resource."""
 
 
 def patch_in(resource: Resource) -> Value:

@@ -24,7 +24,8 @@ from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_s
 from gateway.fhir.model.search.query import Pairs, decode_pairs
 
 LOOKUPS_MAX: Final = 3_000
-"""The most distinct searches that one bundle's conditional requests and references may use."""
+"""The maximum number of distinct searches that one bundle's conditional requests and references may
+use."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
 """What a FHIR transaction does with a bundle entry. `keep` means that a conditional create found a

@@ -30,7 +30,7 @@ from gateway.fhir.model.references import Form, form_of, type_of
 DEPTH_MAX: Final = 32
 """The deepest nesting of elements in a resource, including nested extensions."""
 ELEMENTS_MAX: Final = 100_000
-"""The most JSON values in one resource."""
+"""The maximum number of JSON values in one resource."""
 
 _CODES_NAMED_MAX: Final = 40
 """The largest value set whose codes are listed in an error message."""

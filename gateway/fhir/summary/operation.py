@@ -34,9 +34,10 @@ from ledger.ids import owner_of, restricted_category
 from ledger.state import decoded
 
 MATCHES_MAX: Final = 200
-"""The most resources that one search adds to a summary section. A note says if some are omitted."""
+"""The maximum number of resources that one search adds to a summary section. A note says if some
+are omitted."""
 SUPPORTING_MAX: Final = 1_000
-"""The most referenced Medications, Devices and the like that a summary includes."""
+"""The maximum number of referenced Medications, Devices and the like that a summary includes."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 

@@ -76,14 +76,14 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 
 
 def mark_suspect(
-    request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
+    request: Request, verification: bytes, reporter: str, item: str, reason: SuspectReason
 ) -> None:
     """Reports `item` as suspect, and puts it on quality hold if it is a lot or is still in
-    circulation. `manufacturer` is the reporting member: the one that responded negatively to a
+    circulation. `reporter` is the member that responded negatively to a
     verification request, or the one whose event revealed a counterfeit. The report's id is derived
     from `verification`, which is the id of that request or a hash that identifies that event."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
-    entry = _keep(request, report, manufacturer, item, reason, None)
+    entry = _keep(request, report, reporter, item, reason, None)
     found = custody_of(request.state, item)
     if is_class(item) or (found is not None and found.status == "active"):
         _hold(request, entry)

@@ -31,7 +31,8 @@ from ledger.supply.queries.quality import acknowledgements
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
-"""The most lots that a query reads for one recall. Beyond that, the result is cut short."""
+"""The maximum number of lots that a query reads for one recall. Beyond that, the result is cut
+short."""
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 

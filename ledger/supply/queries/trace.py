@@ -37,9 +37,11 @@ from ledger.supply.naming import names_in
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
 READINGS_LISTED_MAX: Final = 4_096
-"""The most temperature readings on one page of a trace. Further events go on the next page."""
+"""The maximum number of temperature readings on one page of a trace. Further events go on the next
+page."""
 TRANSFORMATIONS_MAX: Final = 8
-"""The most transformations in a row that a trace follows, toward ingredients or toward products."""
+"""The maximum number of transformations in a row that a trace follows, toward ingredients or toward
+products."""
 LEGS_MAX: Final = 128
 """The maximum number of items and lots that a trace follows through transformations."""
 LOOK_BACK_MAX: Final = 256

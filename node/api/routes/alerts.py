@@ -91,7 +91,8 @@ GOODS: Final[tuple[type[Record], ...]] = (
 """The kinds of actions that can cause an alert about goods."""
 
 RECALLED_NAMED_MAX: Final = 256
-"""The most lots and products listed in a recall alert. Directly recalled ones come first."""
+"""The maximum number of lots and products listed in a recall alert. Directly recalled ones come
+first."""
 
 _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 

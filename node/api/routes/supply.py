@@ -78,10 +78,11 @@ ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 200
 OUTCOMES_LISTED_MAX: Final = 1_000
 ALERT_PAGES_MAX: Final = 16
-"""The most pages of alerts, even empty ones, that one request reads. If there are more, the
-response marks its list of alerts as truncated."""
+"""The maximum number of pages of alerts, even empty ones, that one request reads. If there are
+more, the response marks its list of alerts as truncated."""
 BLOCKS_MAX: Final = 1_000
-"""The most blocks that one API response scans for rejected supply chain transactions."""
+"""The maximum number of blocks that one API response scans for rejected supply chain
+transactions."""
 ATTEMPTS_MAX: Final = 200
 """The target page size when listing rejected supply chain transactions. A page can exceed it,
 because a block is never split across pages."""

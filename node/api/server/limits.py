@@ -11,8 +11,8 @@ ANONYMOUS_HISTORY_S: Final = 60.0
 is long, because in a large flood each address connects only rarely."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
-"""The most anonymous connections that a client can open within about ten seconds and still get
-priority over clients that flood the port."""
+"""The maximum number of anonymous connections that a client can open within about ten seconds and
+still get priority over clients that flood the port."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
 """How many requests without a token a connection can send in a burst before its responses are
 delayed. A client that connects often gets only one."""
@@ -35,7 +35,8 @@ SHUTDOWN_S_MAX: Final = 5.0
 
 # Requests
 CALLER_REQUESTS_MAX: Final = 256
-"""The most concurrent requests by one of this member's principals, or by all of another's."""
+"""The maximum number of concurrent requests by one of this member's principals, or by all of
+another's."""
 ADDRESS_REQUESTS_MAX: Final = 64
 """The maximum number of concurrent anonymous requests from one address range."""
 REQUESTS_MAX: Final = 2_048
@@ -67,8 +68,8 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The most state entries that one request scans for a list that is filtered by category or author.
-At this limit, the page ends early."""
+"""The maximum number of state entries that one request scans for a list that is filtered by
+category or author. At this limit, the page ends early."""
 INLINE_BYTES_MAX: Final = 4_096
 """The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256

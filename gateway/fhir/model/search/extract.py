@@ -45,8 +45,8 @@ _T = TypeVar("_T")
 _Code = tuple[str | None, str]
 
 VALUES_MAX: Final = 256
-"""The most values of one data type that are indexed per search parameter of a resource. The rest
-are dropped."""
+"""The maximum number of values of one data type that are indexed per search parameter of a
+resource. The rest are dropped."""
 CODE_CHARACTERS_MAX: Final = 512
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64

@@ -7,7 +7,7 @@ from gateway.fhir.model.search.entry import Entry
 from ledger.ids import OWNER_BYTES
 
 INCLUDED_MAX: Final = 1_000
-"""The most resources that `_include` and `_revinclude` add to one page of results."""
+"""The maximum number of resources that `_include` and `_revinclude` add to one page of results."""
 
 Group: TypeAlias = tuple[bytes, bytes, bytes]
 """Identifies records that share their permissions: (owner, category, author), 16 bytes each."""

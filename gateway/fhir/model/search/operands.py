@@ -22,7 +22,7 @@ from gateway.fhir.model.search.references import read_reference
 from gateway.fhir.model.search.text import fold, fold_code
 
 ALTERNATIVES_MAX: Final = 128
-"""The most comma-separated values in one parameter."""
+"""The maximum number of comma-separated values in one parameter."""
 VALUE_CHARACTERS_MAX: Final = 512
 
 _ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)

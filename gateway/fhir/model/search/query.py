@@ -50,8 +50,8 @@ from gateway.fhir.model.search.text import fold_code, soundex_codes
 QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
 FILTERS_MAX: Final = 256
-"""The most comparisons in one query. A chained search counts once per target type, and a composite
-parameter once per part of each value."""
+"""The maximum number of comparisons in one query. A chained search counts once per target type, and
+a composite parameter once per part of each value."""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
