@@ -2,10 +2,13 @@
 
 from pathlib import Path
 from threading import active_count
+from unittest.mock import Mock
 from xml.etree.ElementTree import parse
 
 import pytest
 
+from ledger.access.decision import decide
+from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter
 from testnet.bench.main import patient_search, stock_list
 from testnet.bench.plots import write_plots
@@ -41,6 +44,16 @@ async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Pa
 def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
     figure = stock_list()  # It raises if the list lacks any lot.
     assert (figure.name, figure.aim, figure.at_most) == ("stock list, 10,000 lots", 1_500, True)
+
+
+def test_decision_is_timed_without_the_cache_of_an_earlier_round(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    observed = Mock(wraps=decide)
+    monkeypatch.setattr("testnet.bench.decision.decide", observed)
+    monkeypatch.setattr("testnet.bench.decision.ROUNDS", 3)
+    assert decision_ms() > 0  # It raises unless the consents permit the access.
+    assert len({id(call.args[0]) for call in observed.call_args_list}) == 3
 
 
 def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:

@@ -194,6 +194,13 @@ BAD = {
         31,
         "unknown node 'z'",
     ),
+    "drift that is no table": ("nodes = 4", "nodes = 4\ndrift_ppm = 5", 3, "expected a table"),
+    "trigger that is no table": (
+        '{ height = 1, step = "prepared", node = "d" }',
+        "3",
+        13,
+        "when: expected a table",
+    ),
     "a swarm and events": (
         "[expect]",
         "[swarm]\ncrashes = 1\n[expect]",
@@ -202,6 +209,9 @@ BAD = {
     ),
 }
 BAD_SWARMS = {
+    "string for seconds": ("seconds = 5", 'seconds = "5"', 3, "seconds: expected a number"),
+    "no seconds": ("seconds = 5", "seconds = 0", 3, "seconds: must be in"),
+    "disk failures that are no table": ("crashes = 10.5", "disk_failures = 1", 10, "a table"),
     "unknown rate": ("crashes = 10.5", "crushes = 10.5", 10, "did you mean 'crashes'"),
     "negative rate": ("crashes = 10.5", "crashes = -1", 10, "between 0 and"),
     "string for a rate": ("crashes = 10.5", 'crashes = "many"', 10, "expected a number"),
