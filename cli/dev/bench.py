@@ -32,6 +32,13 @@ from cli.output import json_option, print_document, print_progress, table
     help="Benchmark only the gateway's database, with this many FHIR resources.",
 )
 @click.option(
+    "--bundle",
+    "bundles",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Use this Synthea transaction bundle as the varied FHIR resources. Can be repeated.",
+)
+@click.option(
     "--plots",
     type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path),
     help="Write SVG plots to this directory: latency against throughput and, with --grow-to, cost "
@@ -44,6 +51,7 @@ def bench(
     grow_to: int | None,
     items_to: int | None,
     resources_to: int | None,
+    bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
     from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
@@ -51,11 +59,14 @@ def bench(
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
 
     if resources_to is None:
-        report = asyncio.run(measure(scale, grow_to, items_to, print_progress))
-    elif grow_to is None and items_to is None:
+        varied = [each.read_bytes() for each in bundles]
+        report = asyncio.run(measure(scale, grow_to, items_to, varied, print_progress))
+    elif grow_to is None and items_to is None and not bundles:
         report = measure_resources(resources_to, print_progress)
     else:
-        raise click.UsageError("--resources-to cannot be combined with --grow-to or --items-to")
+        raise click.UsageError(
+            "--resources-to cannot be combined with --grow-to, --items-to or --bundle"
+        )
     rows = [
         (
             each["name"],

@@ -4,13 +4,18 @@ import asyncio
 import io
 import json
 import os
+import re
 import tempfile
 import time
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
+from uuid import uuid4
 
 from chain.keys import Suite
 from client.api import Client
@@ -25,6 +30,7 @@ from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
 from testnet.bench.load import CONTENT, VALID_MS, enroll_services
 from testnet.network import operating
+from testnet.patients import PEOPLE, records_of, reference
 from testnet.state import Testnet
 
 BUNDLE_RESOURCES: Final = 70
@@ -33,24 +39,25 @@ CONCURRENT_BUNDLES: Final = 4
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"
 _HEADERS: Final = {"Content-Type": "application/fhir+json"}
+_UUID: Final = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
-async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
-    """Posts `bundles` FHIR bundles to `member`, and returns the resources committed per second."""
-    bodies = [_bundle(number) for number in range(bundles)]
-    waiting = iter(bodies)
+async def resources_per_s(testnet: Testnet, member: str, bundles: Sequence[bytes]) -> float:
+    """Posts FHIR `bundles` to `member`, and returns the resources committed per second. The first
+    bundle only warms up the node."""
+    resources, waiting = sum(map(size_of, bundles[1:])), iter(bundles)
     async with operating(testnet, member, WAIT_S) as transport:
-        await _post(transport, _bundle(bundles))
+        await post_bundle(transport, next(waiting))
         started = time.perf_counter()
 
         async def post() -> None:
             for body in waiting:
-                await _post(transport, body)
+                await post_bundle(transport, body)
 
         async with asyncio.TaskGroup() as tasks:
             for _ in range(CONCURRENT_BUNDLES):
                 tasks.create_task(post())
-        return bundles * BUNDLE_RESOURCES / (time.perf_counter() - started)
+        return resources / (time.perf_counter() - started)
 
 
 async def imported_per_s(testnet: Testnet, member: str, patients: int) -> float:
@@ -76,7 +83,7 @@ async def consented_read_ms(
     Each reader reads twice. Returns the median time in ms of the first reads, which wait for an
     access log entry to commit, and that of the second reads. Obtaining the key grant is not timed.
     """
-    read = await _permitted(testnet, home, away)
+    read = await permitted_read(testnet, home, away)
     async with operating(testnet, away, WAIT_S) as transport:
         await transport.call(read)
     first: list[float] = []
@@ -91,11 +98,12 @@ async def consented_read_ms(
     return median(first), median(repeated)
 
 
-async def _post(transport: Transport, body: bytes) -> None:
-    await transport.call(Request("POST", BASE, {}, body, _HEADERS))
+async def post_bundle(transport: Transport, body: bytes) -> bytes:
+    """Posts a FHIR transaction, and returns the response's body. Raises if it is rejected."""
+    return (await transport.call(Request("POST", BASE, {}, body, _HEADERS))).body
 
 
-async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
+async def permitted_read(testnet: Testnet, home: str, away: str) -> Request:
     """Writes a record at hospital `home`, whose patient permits hospital `away` to read it. Returns
     the FHIR request that reads the record."""
     member = Member.of(testnet, home)
@@ -156,22 +164,38 @@ def _write_export(folder: Path, patients: int) -> None:
                 file.write(json.dumps(each | {"id": f"{number}-{index}"}) + "\n")
 
 
-def _bundle(number: int) -> bytes:
-    resources = _resources(number, "urn:uuid:00000000-0000-4000-8000-000000000000")
-    return json.dumps(
-        {
-            "resourceType": "Bundle",
-            "type": "transaction",
-            "entry": [
-                {
-                    "fullUrl": f"urn:uuid:00000000-0000-4000-8000-{index:012}",
-                    "resource": each,
-                    "request": {"method": "POST", "url": each["resourceType"]},
-                }
-                for index, each in enumerate(resources)
-            ],
-        }
-    ).encode()
+def uniform_bundle(number: int) -> bytes:
+    """Returns a FHIR transaction with a new patient and nearly identical observations."""
+    url = "urn:uuid:00000000-0000-4000-8000-{:012}".format
+    resources = _resources(number, url(0))
+    return _transaction({url(index): each for index, each in enumerate(resources)})
+
+
+def sample_bundle() -> bytes:
+    """Returns a FHIR transaction with a new patient who has the demo patient's varied records."""
+    resources = records_of(PEOPLE[0], datetime(2026, 1, 1, tzinfo=UTC))
+    resources[0]["identifier"][0]["value"] = str(uuid4())
+    return _transaction({reference(each)["reference"]: each for each in resources})
+
+
+def with_new_uuids(bundle: bytes) -> bytes:
+    """Returns a copy of `bundle` with other UUIDs. The copy is about a new patient, because the
+    patient numbers of Synthea and of `sample_bundle` are UUIDs."""
+    new = defaultdict[bytes, bytes](lambda: str(uuid4()).encode())
+    return _UUID.sub(lambda found: new[found[0]], bundle)
+
+
+def size_of(bundle: bytes) -> int:
+    """Returns the number of resources in `bundle`."""
+    return len(json.loads(bundle)["entry"])
+
+
+def _transaction(resources: Mapping[str, dict[str, Any]]) -> bytes:
+    entries = [
+        {"fullUrl": url, "resource": it, "request": {"method": "POST", "url": it["resourceType"]}}
+        for url, it in resources.items()
+    ]
+    return json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": entries}).encode()
 
 
 def _observation(patient: str, number: int) -> dict[str, Any]:

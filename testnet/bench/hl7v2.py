@@ -2,7 +2,8 @@
 
 import asyncio
 import time
-from contextlib import closing
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, closing
 from typing import Final
 
 from node.operator.config import split_address
@@ -15,25 +16,34 @@ RESULTS: Final = 5
 async def messages_per_s(testnet: Testnet, member: str, patients: int) -> float:
     """Returns the HL7 v2 messages per second that `member` commits. The benchmark sends one
     hospital admission and one laboratory result for each of `patients` patients."""
+    async with sending(testnet, member) as send:
+        for message in messages_of(patients):
+            await send(message)
+        started = time.perf_counter()
+        for number in range(patients):
+            for message in messages_of(number):
+                await send(message)
+        return 2 * patients / (time.perf_counter() - started)
+
+
+@asynccontextmanager
+async def sending(testnet: Testnet, member: str) -> AsyncIterator[Callable[[str], Awaitable[None]]]:
+    """Yields a function that sends a message to `member` and waits until it is accepted."""
     address = testnet.node(member).mllp
     assert address is not None, "every hospital of a test network has an MLLP port"
     reader, writer = await asyncio.open_connection(*split_address(address))
 
-    async def send(number: int) -> None:
-        for message in _messages(number):
-            writer.write(b"\x0b" + message.encode() + b"\x1c\r")
-            acknowledgment = await reader.readuntil(b"\x1c\r")
-            assert b"\rMSA|AA|" in acknowledgment, f"a message was rejected: {acknowledgment!r}"
+    async def send(message: str) -> None:
+        writer.write(b"\x0b" + message.encode() + b"\x1c\r")
+        acknowledgment = await reader.readuntil(b"\x1c\r")
+        assert b"\rMSA|AA|" in acknowledgment, f"a message was rejected: {acknowledgment!r}"
 
     with closing(writer):
-        await send(patients)
-        started = time.perf_counter()
-        for number in range(patients):
-            await send(number)
-        return 2 * patients / (time.perf_counter() - started)
+        yield send
 
 
-def _messages(number: int) -> list[str]:
+def messages_of(number: int) -> list[str]:
+    """Returns the admission and the laboratory result of patient `number`."""
     header = "MSH|^~\\&|ADMISSIONS||MEDLOCK||20200101120000||{}|{}|P|2.5.1\r"
     patient = f"PID|1||bench-{number}^^^^MR||Bench^Pat||19700101|F\r"
     visit = f"PV1|1|I{'|' * 17}visit-{number}\r"

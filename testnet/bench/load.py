@@ -18,7 +18,7 @@ from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
 from node.operator.errors import RequestRejected
 from testnet.creation import ADMINISTRATOR
-from testnet.network import await_agreement, operating
+from testnet.network import operating
 from testnet.state import PASSPHRASE, Testnet
 
 CONTENT: Final = (
@@ -70,7 +70,7 @@ def administrator_of(testnet: Testnet, member: str) -> Wallet:
 
 
 async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wallet]:
-    """Enrolls `count` new services of `member`, and returns their wallets."""
+    """Enrolls `count` new services of `member` through its node, and returns their wallets."""
     genesis, administrator = load_genesis(testnet.genesis), administrator_of(testnet, member)
     wallets = [new_wallet("service", member, os.urandom, suite=Suite.X25519) for _ in range(count)]
     builder = TransactionBuilder(Network(genesis.chain_id, genesis.hash), administrator, os.urandom)
@@ -78,7 +78,6 @@ async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wal
         builder.enroll(card(each))
     async with operating(testnet, member) as transport:
         await Client(transport).commit(builder)
-    await await_agreement(testnet, 1, lambda _: None)
     return wallets
 
 

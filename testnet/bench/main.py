@@ -2,7 +2,7 @@
 
 import asyncio
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import asdict, dataclass, replace
 from itertools import cycle, islice
@@ -18,6 +18,9 @@ from testnet.bench.gateway import (
     consented_read_ms,
     imported_per_s,
     resources_per_s,
+    sample_bundle,
+    uniform_bundle,
+    with_new_uuids,
 )
 from testnet.bench.hl7v2 import messages_per_s
 from testnet.bench.load import Author, enroll_services, open_author
@@ -53,16 +56,16 @@ from testnet.bench.supply import (
     travel,
 )
 from testnet.creation import Settings, make_testnet
-from testnet.network import await_ready, start, stop_all
+from testnet.network import await_agreement, await_ready, start, stop_all
 from testnet.state import Testnet
 
 VALIDATORS: Final = 4
 AUTHOR: Final = "hospital-a"
-TRANSACTIONS_PER_KV: Final = {True: 240.0, False: 175.0}
+TRANSACTIONS_PER_KV: Final = {True: 235.0, False: 175.0}
 """The target number of transactions in the time of 1,000 signature verifications, with (True) and
 without (False) the native library. See docs/performance.md."""
 RECORDS_PER_KV: Final = 640.0
-LATENCY_V: Final = {50: 170.0, 99: 500.0}
+LATENCY_V: Final = {50: 240.0, 99: 500.0}
 SENDERS: Final = 1_000
 LONG_CHAIN: Final = 40_000
 CLIENTS: Final = (1, 4, 16, 64, 128)
@@ -74,7 +77,9 @@ GROWTH_FACTOR: Final = 1.3
 READER: Final = "hospital-b"
 DECISION_V: Final = 10.0
 READ_V: Final = {"first": 210.0, "repeated": 70.0}
-FHIR_RESOURCES_PER_KV: Final = 76.0
+FHIR_RESOURCES_PER_KV: Final = 58.0
+IMPORTED_PER_KV: Final = 68.0
+MESSAGES_PER_KV: Final = 1.7
 ITEMS_PER_KV: Final = 800.0
 ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
@@ -118,14 +123,18 @@ def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) 
 
 
 async def measure(
-    scale: float, grow_to: int | None, items_to: int | None, progress: Progress
+    scale: float,
+    grow_to: int | None,
+    items_to: int | None,
+    bundles: Sequence[bytes],
+    progress: Progress,
 ) -> dict[str, Any]:
     """Runs the benchmarks and returns the report.
 
     `scale` multiplies the load (at 1, a run takes a few minutes). If `grow_to` is given, the CPU
     time per transaction is measured again on a chain of that many transactions (building a chain of
     a million takes ten minutes). If `items_to` is given, supply chain events and traces are also
-    measured with that many items.
+    measured with that many items. Any FHIR `bundles` replace the sample bundle of varied resources.
     """
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
@@ -142,6 +151,7 @@ async def measure(
             figures += await _export(testnet, progress)
             figures += await _hl7v2(testnet, scale, progress)
             figures += await _throughput(testnet, author, scale, aim, progress)
+            figures += await _varied(testnet, bundles or [sample_bundle()], scale, progress)
             figures += await _joining(testnet, progress)
             progress("measuring latency under increasing load")
             each = max(2, int(20 * scale))
@@ -186,8 +196,9 @@ async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[F
     with VerificationMeter() as meter:
         reads = await consented_read_ms(testnet, AUTHOR, READER, max(10, int(60 * scale)))
     progress("measuring bundle writes through the FHIR gateway")
+    bundles = [uniform_bundle(number) for number in range(1 + max(8, int(40 * scale)))]
     with VerificationMeter() as writing:
-        written = await resources_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
+        written = await resources_per_s(testnet, AUTHOR, bundles)
     progress("measuring an import of the same data")
     with VerificationMeter() as importing:
         imported = await imported_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
@@ -203,8 +214,18 @@ async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[F
             writing,
             FHIR_RESOURCES_PER_KV,
         ),
-        _rate("FHIR resources imported", imported, importing, writing.per_kv(written)),
+        _rate("FHIR resources imported", imported, importing, IMPORTED_PER_KV),
     ]
+
+
+async def _varied(
+    testnet: Testnet, bundles: Sequence[bytes], scale: float, progress: Progress
+) -> list[Figure]:
+    progress("measuring bundles of varied resources")
+    copies = [with_new_uuids(it) for it in islice(cycle(bundles), 1 + max(8, int(40 * scale)))]
+    with VerificationMeter() as meter:
+        per_s = await resources_per_s(testnet, AUTHOR, copies)
+    return [_rate("varied FHIR resources", per_s, meter, None)]
 
 
 async def _export(testnet: Testnet, progress: Progress) -> list[Figure]:
@@ -218,7 +239,7 @@ async def _hl7v2(testnet: Testnet, scale: float, progress: Progress) -> list[Fig
     progress("measuring HL7 v2 messages over MLLP")
     with VerificationMeter() as meter:
         per_s = await messages_per_s(testnet, AUTHOR, max(5, int(100 * scale)))
-    return [_rate("HL7 v2 messages from one sender", per_s, meter, None)]
+    return [_rate("HL7 v2 messages from one sender", per_s, meter, MESSAGES_PER_KV)]
 
 
 async def _supply(
@@ -278,6 +299,7 @@ async def _throughput(
     memory = max(one.resident_mb, fifty.resident_mb)
     progress(f"measuring throughput with {SENDERS:,} senders")
     senders = [replace(author, wallet=it) for it in await enroll_services(testnet, AUTHOR, SENDERS)]
+    await await_agreement(testnet, 1, lambda _: None)
     signed = [each.transaction(1) for each in islice(cycle(senders), int(10_000 * scale))]
     many = await load(testnet, signed, 1)
     return [

@@ -145,7 +145,7 @@ async def _typical_cost(testnet: Testnet, author: Author, count: int, actions: i
 
 async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float]:
     """Returns the sorted commit latencies, in ms, of `count` transactions sent to a non-primary."""
-    name = await _backup(testnet)
+    name = await any_backup(testnet)
     signed = author.transactions(count, 1)
     taken: list[float] = []
     async with operating(testnet, name, WAIT_S) as transport:
@@ -287,7 +287,8 @@ async def _primary(testnet: Testnet) -> str:
     return str((await status_of(testnet, testnet.nodes[0].name))["primary"])
 
 
-async def _backup(testnet: Testnet) -> str:
+async def any_backup(testnet: Testnet) -> str:
+    """Returns the name of a node that is not the primary."""
     primary = await _primary(testnet)
     return next(node.name for node in testnet.nodes if node.name != primary)
 

@@ -80,12 +80,13 @@ class Goods:
         """Returns `count` signed transactions that each commission 1,000 packs of one new lot."""
         self.lots.append(os.urandom(4).hex())
         return [
-            _signed(self.capture(MANUFACTURER, self._new_packs(self.lots[-1])))
+            _signed(self.capture(MANUFACTURER, self.new_packs(self.lots[-1], EVENT_ITEMS)))
             for _ in range(count)
         ]
 
-    def _new_packs(self, lot: str) -> Event:
-        packs = [names.pack(self.product, os.urandom(7).hex()) for _ in range(EVENT_ITEMS)]
+    def new_packs(self, lot: str, count: int) -> Event:
+        """Returns an event that commissions `count` packs of `lot`."""
+        packs = [names.pack(self.product, os.urandom(7).hex()) for _ in range(count)]
         return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:

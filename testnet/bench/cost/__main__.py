@@ -1,0 +1,84 @@
+"""Counts the work of each common operation, and prints one line of JSON for each."""
+
+import json
+import mimetypes
+import sys
+from argparse import ArgumentParser, Namespace
+from cProfile import Profile
+from importlib import import_module
+from multiprocessing import get_context
+from pathlib import Path
+
+from testnet.bench.cost import budgets
+from testnet.bench.cost.counts import Cost
+from testnet.bench.cost.loop import VirtualClock
+
+# ruff: noqa: T201 - this module is a command
+
+
+def main() -> None:
+    options = _options()
+    bundle = options.bundle and options.bundle.read_bytes()
+    costs = _count(bundle, native=not (options.check or options.update))
+    for name, cost in costs.items():
+        print(json.dumps({"operation": name, **cost.counts}))
+    if options.calls:
+        options.calls.write_text(json.dumps({name: it.by_function for name, it in costs.items()}))
+    if options.update:
+        budgets.save(options.update, costs)
+    if options.check and not budgets.CALLS_ARE_COMPARABLE:
+        print("Function calls are not checked, because that requires Python 3.11.", file=sys.stderr)
+    if options.check and (problems := list(budgets.problems(options.check, costs))):
+        fix = (
+            "Remove any added work. To accept the new counts instead, run `python -m "
+            f"{__package__} --update {options.check}`, and explain each increase in the commit."
+        )
+        sys.exit("\n".join([*problems, fix]))
+
+
+def _options() -> Namespace:
+    parser = ArgumentParser(
+        f"python -m {__package__}",
+        description=__doc__,
+        epilog="Budgets are counted without the native library, even if it is installed.",
+    )
+    parser.add_argument("calls", nargs="?", type=Path, help="a JSON file for the calls by function")
+    add = parser.add_mutually_exclusive_group().add_argument
+    add("--check", type=Path, metavar="DIR", help="fail unless the counts fit the budgets in DIR")
+    add("--update", type=Path, metavar="DIR", help="save the counts as the budgets in DIR")
+    add("--bundle", type=Path, metavar="FILE", help="use a Synthea bundle as the varied resources")
+    options = parser.parse_args()
+    for path in (options.check, options.update, options.bundle):
+        if path and not path.exists():
+            parser.error(f"{path} does not exist")
+    if options.update and not budgets.CALLS_ARE_COMPARABLE:
+        parser.error("--update requires Python 3.11, because each version makes different calls")
+    return options
+
+
+def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
+    # An installed node has bytecode. Another process compiles it, so that this is not counted.
+    sys.dont_write_bytecode = False
+    compiler = get_context("fork").Process(target=_import_node)
+    compiler.start()
+    compiler.join()
+    mimetypes.knownfiles = []  # aiohttp would read these files, which differ between machines.
+    clock = VirtualClock()
+    with clock.installed():  # Before the imports, because some modules keep the clock they find.
+        with Profile() as imports:
+            _import_node()
+        # An earlier import would load the node's modules before they are counted.
+        from testnet.bench.cost.operations import count_operations  # noqa: PLC0415
+
+        return count_operations(clock, imports, bundle, native=native)
+
+
+def _import_node() -> None:
+    """Imports what `medlock run` does. In an installed package, the names have a prefix."""
+    prefix = budgets.__name__.partition("testnet")[0]
+    for name in ("cli.node.process", "gateway.plugin", "node.daemon"):
+        import_module(prefix + name)
+
+
+if __name__ == "__main__":
+    main()
