@@ -5,7 +5,7 @@ hash.
 """
 
 from collections.abc import Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from hashlib import sha256
 from typing import Annotated, Final
 
@@ -23,7 +23,7 @@ ZERO_HASH: Final = bytes(32)
 _TransactionBytes = Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
 
 
-class Header(Record, frozen=True):
+class Header(Record, frozen=True, dict=True, gc=True):
     """The part of a block that validators sign. It has the Merkle roots of the transactions, of
     their results (in the same order), and of the state *after* the block."""
 
@@ -38,7 +38,7 @@ class Header(Record, frozen=True):
     validators_hash: Hash
     next_validators_hash: Hash
 
-    @property
+    @cached_property
     def hash(self) -> bytes:
         """The block hash: SHA-256 of the encoded header."""
         return sha256(HEADER.encode(self)).digest()

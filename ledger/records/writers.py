@@ -17,7 +17,9 @@ from ledger.access.decision import (
     reader_blocking_reason,
 )
 from ledger.authority import treats_patients
+from ledger.ids import organization_owner
 from ledger.request import Request
+from ledger.state import EntryReader
 
 ANY_CATEGORY: Final = bytes(16)
 """A placeholder category id, used to test access to the categories that no consent names."""
@@ -28,14 +30,24 @@ def check_permitted(
 ) -> None:
     """Rejects a write about the patient `owner` by a member that does not treat patients, unless
     the patient's consent lets `actor` read `category` for treatment."""
-    member = request.organization
-    if member is None or owner == request.author or treats_patients(request.state, member):
+    member, now_ms = request.organization, request.block.timestamp_ms
+    if member is not None and owner != request.author:
+        request.state.check_once(_check_staff, member, actor, owner, category, now_ms, field)
+
+
+def _check_staff(
+    state: EntryReader,
+    member: str,
+    actor: bytes,
+    owner: bytes,
+    category: bytes,
+    at_ms: int,
+    field: str,
+) -> None:
+    if treats_patients(state, member):
         return
-    now_ms = request.block.timestamp_ms
-    target = Target(owner, category, request.author, None, now_ms)
-    if not permits(
-        applicable_consents(request.state, Actor(actor, member), target, "TREAT", now_ms)
-    ):
+    target = Target(owner, category, organization_owner(member), None, at_ms)
+    if not permits(applicable_consents(state, Actor(actor, member), target, "TREAT", at_ms)):
         raise Rejected("owner.not_permitted", field)
 
 

@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import Final
 from unittest.mock import patch
 
-from chain.block import BLOCK, HEADER, Header
+from chain.block import BLOCK, HEADER
 from chain.transaction import BODY, SIGNED, SignedTransaction
 from consensus.messages import PACKET
 from ledger.schema.identity import PRINCIPAL
@@ -24,12 +24,12 @@ _SHARED: Final = (
 
 @contextmanager
 def shared_results() -> Iterator[None]:
-    """Caches the `_SHARED` functions, block hashes and transaction IDs inside the `with` block.
+    """Caches the `_SHARED` functions and transaction IDs inside the `with` block.
     Errors are not cached."""
     cached = lru_cache(maxsize=_RESULTS_MAX)
     with ExitStack() as patches:
         for owner, name in _SHARED:
             patches.enter_context(patch.object(owner, name, cached(getattr(owner, name))))
-        for kind, name in ((Header, "hash"), (SignedTransaction, "id")):
-            patches.enter_context(patch.object(kind, name, property(cached(vars(kind)[name].fget))))
+        shared_id = property(cached(vars(SignedTransaction)["id"].fget))
+        patches.enter_context(patch.object(SignedTransaction, "id", shared_id))
         yield

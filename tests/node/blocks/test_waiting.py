@@ -3,6 +3,7 @@
 import asyncio
 
 from chain.block import OK
+from chain.genesis import Parameters
 from chain.transaction import SignedTransaction, Transaction
 from ledger.prepare import Prepared
 from ledger.rules import Lane
@@ -15,7 +16,7 @@ PLACE = Committed(4, 1, OK)
 def block(height: int, *ids: bytes) -> FreshBlock:
     signed = SignedTransaction(b"", bytes(64))
     body = Transaction(bytes(16), bytes(16), 0, (), (), ())
-    prepared = [Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, 1) for each in ids]
+    prepared = [Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, Parameters()) for each in ids]
     return FreshBlock(height, height * 1_000, prepared, [OK] * len(ids))
 
 
