@@ -9,7 +9,7 @@ from client.builder import Network, TransactionBuilder
 from client.genesis_file import load_genesis
 from client.transport import Request
 from ledger.schema.consortium import ValidatorRemove
-from testnet.bench.gateway import BASE, BUNDLE_RESOURCES, resources_per_s
+from testnet.bench.gateway import BASE, BUNDLE_RESOURCES, resources_per_s, uniform_bundle
 from testnet.bench.load import administrator_of, enroll_services
 from testnet.bench.measures import WAIT_S, disk_bytes
 from testnet.creation import Settings, make_testnet
@@ -31,7 +31,7 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, floa
         restarted = await asyncio.to_thread(restart, testnet, other)
         await await_ready(testnet, {other: restarted}, lambda _: None)
         before = [disk_bytes(testnet, name) for name in names]
-        await resources_per_s(testnet, author, bundles - 1)  # Posts one more as a warm-up.
+        await resources_per_s(testnet, author, [uniform_bundle(it) for it in range(bundles)])
         await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         records = bundles * BUNDLE_RESOURCES
         return (
