@@ -55,6 +55,8 @@ class _Watched:
     transaction: WatchedTransaction
     primary: str = ""
     skips: int = 0
+    report_at: int = PASSED_OVER_BLOCKS
+    """The number of skips at which `take_skipped` next returns this transaction."""
     blocks: int = 0
     """The number of blocks from the current primary that have skipped this transaction."""
     passed_at: float = 0.0
@@ -85,7 +87,7 @@ class CensorshipWatch:
         invalid."""
         if (watched := self._watched.pop(transaction_id, None)) is not None:
             self._counts[watched.transaction.member] -= 1
-        self._passed.pop(transaction_id, None)
+            self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
         """Notes each transaction that is monitored for censorship and that `block` skipped."""
@@ -109,11 +111,13 @@ class CensorshipWatch:
             if later_s >= self.timeout_s or _fits(transaction, block) or is_starved:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
-    @property
-    def has_skipped(self) -> bool:
-        """Whether several blocks have skipped the same transaction, and it is still pending. A
-        single skip does not count, because it is normal on a busy network."""
-        return any(each.skips >= PASSED_OVER_BLOCKS for each in self._passed.values())
+    def take_skipped(self) -> list[bytes]:
+        """Returns the IDs of the pending transactions that several blocks have skipped. Skips are
+        normal on a busy network, so an ID is returned again only when they have doubled."""
+        due = [each for each in self._passed.values() if each.skips >= each.report_at]
+        for each in due:
+            each.report_at = 2 * each.skips
+        return [each.transaction.id for each in due]
 
     def suspect(self, now: float) -> str | None:
         """Returns the primary's member ID if its blocks have left out a transaction repeatedly and

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Protocol, TypeVar
 
 from prometheus_client import CollectorRegistry
@@ -13,6 +14,7 @@ from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
 from client.models.node import ActivitySample, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
+from ledger.actions import Action
 from ledger.prepare import Prepared
 from limits.usage import Tables
 from node.condition import Reason
@@ -56,13 +58,35 @@ class Committed:
     result: Result
 
 
-class FreshBlock(Value, frozen=True):
+class FollowedAction(Value, frozen=True):
+    """A successfully executed action. `transaction` is the index of its transaction in the block,
+    `position` its index in that transaction, and `sender` the transaction's signer."""
+
+    transaction: int
+    position: int
+    sender: bytes
+    action: Action
+
+
+@dataclass(frozen=True)
+class FreshBlock:
     """A recently committed block whose transactions are still decoded in memory."""
 
     height: int
     timestamp_ms: int
     transactions: Sequence[Prepared]
     results: Sequence[Result]
+
+    @cached_property
+    def actions(self) -> list[FollowedAction]:
+        """The block's successful actions, in order."""
+        committed = enumerate(zip(self.transactions, self.results, strict=True))
+        return [
+            FollowedAction(number, position, prepared.transaction.sender, action)
+            for number, (prepared, result) in committed
+            if result.ok
+            for position, action in enumerate(prepared.actions)
+        ]
 
 
 class Backend(Protocol):

@@ -132,7 +132,7 @@ class NodeBackend:
         commit = self._find_commit(transaction_id)
         if commit is not None:
             return commit
-        if transaction_id in self._node.parts.mempool.banned:
+        if transaction_id in self._node.parts.mempool.banned.ids:
             raise defect_error()
         return await self._node.waiting.transaction(transaction_id, timeout_s)
 

@@ -101,25 +101,21 @@ class Gossip:
             if wanted.asked == member:
                 self._ask_next(identifier, wanted, wanted.due_s)
 
-    def add(
-        self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
-    ) -> None:
-        """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
-        client). `direct` lists the peers that `source` itself sends it to, which need no copy."""
-        if self._wanted:
-            self._settle(identifier)
+    def add(self, *ids: bytes, source: str | None = None, direct: Collection[str] = ()) -> None:
+        """Queues new transactions for gossip. `source` is the peer that sent them (None for a
+        client). `direct` lists the peers that `source` itself sends them to."""
+        self.forget(*ids)
         for member, peer in self._peers.items():
             is_informed = member == source or (source is not None and member in direct)
             if not is_informed and member in self.validators:
-                self._enqueue(peer.full if self.pushes else peer.announced, identifier)
+                self._enqueue(peer.full if self.pushes else peer.announced, ids)
 
     def offer(self, ids: Collection[bytes], to: Container[str] | None = None) -> None:
         """Queues an announcement of these transaction IDs, without content, for every validator, or
         only for those in `to`."""
         for member, peer in self._peers.items():
             if member in self.validators and (to is None or member in to):
-                for identifier in ids:
-                    self._enqueue(peer.announced, identifier)
+                self._enqueue(peer.announced, ids)
 
     def announced(self, member: str, ids: Iterable[bytes], now_s: float) -> None:
         """Requests transactions that `member` announced, unless another peer was already asked."""
@@ -136,13 +132,13 @@ class Gossip:
         """Queues the transactions that a peer has requested."""
         peer = self._peers.get(member)
         if peer is not None:
-            for identifier in ids:
-                self._enqueue(peer.full, identifier)
+            self._enqueue(peer.full, ids)
 
-    def forget(self, identifier: bytes) -> None:
-        """Stops requesting a transaction because it was committed."""
+    def forget(self, *ids: bytes) -> None:
+        """Stops requesting transactions because they have arrived or were committed."""
         if self._wanted:
-            self._settle(identifier)
+            for identifier in ids:
+                self._settle(identifier)
 
     def flush(self, now_s: float, send: Send) -> None:
         """Passes queued gossip to `send`. What `send` has no room for stays queued, in order."""
@@ -164,10 +160,10 @@ class Gossip:
         """The number of transactions that were requested from peers and have not arrived."""
         return len(self._wanted)
 
-    def _enqueue(self, row: OrderedDict[bytes, None], identifier: bytes) -> None:
-        if identifier not in row and len(row) == self._limits.waiting_ids_max:
+    def _enqueue(self, row: OrderedDict[bytes, None], ids: Iterable[bytes]) -> None:
+        row.update(dict.fromkeys(ids))
+        while len(row) > self._limits.waiting_ids_max:
             row.popitem(last=False)
-        row[identifier] = None
 
     # Requesting.
 
@@ -238,7 +234,7 @@ class Gossip:
         for ids, items in self._batches(tuple(peer.full)):
             if peer.throttled_until_s > now_s:
                 return
-            present_ids = tuple(i for i, item in zip(ids, items, strict=True) if item is not None)
+            present_ids = tuple([i for i, item in zip(ids, items, strict=True) if item])
             if present_ids:
                 if present_ids not in encoded:
                     present = tuple(item for item in items if item is not None)
@@ -299,23 +295,18 @@ class Reminders:
 
 
 class Seen:
-    """A set of the last `count_max` IDs added."""
+    """A set that has at least the last `count` IDs added. Older ones are evicted in the batches in
+    which they were added, which is much cheaper than one by one."""
 
-    def __init__(self, count_max: int) -> None:
-        self._count_max = count_max
-        self._ids: OrderedDict[bytes, None] = OrderedDict()
+    def __init__(self, count: int) -> None:
+        self.ids: set[bytes] = set()
+        self._count = count
+        self._batches: deque[tuple[bytes, ...]] = deque()
 
-    def add(self, identifier: bytes) -> bool:
-        """Adds an ID and returns whether it is new. Adding it again does not delay its eviction."""
-        if identifier in self._ids:
-            return False
-        if len(self._ids) == self._count_max:
-            self._ids.popitem(last=False)
-        self._ids[identifier] = None
-        return True
-
-    def __contains__(self, identifier: bytes) -> bool:
-        return identifier in self._ids
-
-    def __len__(self) -> int:
-        return len(self._ids)
+    def add(self, ids: Iterable[bytes]) -> None:
+        """Adds a batch of IDs. Adding an ID again does not delay its eviction."""
+        if new := set(ids) - self.ids:
+            self.ids |= new
+            self._batches.append(tuple(new))
+            while len(self.ids) - len(self._batches[0]) >= self._count:
+                self.ids.difference_update(self._batches.popleft())

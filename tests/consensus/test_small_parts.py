@@ -257,12 +257,17 @@ class TestCensorship:
 
     def test_only_repeated_skips_make_the_node_look_for_failing_transactions(self) -> None:
         watch = self.watch()
-        watch.committed(block_of(room=100), 1.0)
-        assert not watch.has_skipped
-        watch.committed(block_of(room=100, proposer="b"), 2.0)
-        assert watch.has_skipped, "every primary leaves out a transaction that hits a defect"
-        watch.committed(block_of(b"mine"), 3.0)
-        assert not watch.has_skipped
+        reported = {}
+        # Every primary leaves out a transaction that hits a defect.
+        for skips, proposer in enumerate("abcdabcd", 1):
+            watch.committed(block_of(room=100, proposer=proposer), skips)
+            if skipped := watch.take_skipped():
+                reported[skips] = skipped
+        assert reported == {2: [b"mine"], 4: [b"mine"], 8: [b"mine"]}
+        for _ in range(8):
+            watch.committed(block_of(room=100), 9.0)
+        watch.committed(block_of(b"mine"), 9.0)
+        assert not watch.take_skipped()
 
     def test_suspects_once_per_transaction_and_primary(self) -> None:
         watch = self.watch()

@@ -228,8 +228,6 @@ def test_ignores_messages_from_disconnected_peers():
 
 def test_seen_remembers_only_the_last_ids():
     seen = Seen(2)
-    assert seen.add(A)
-    assert not seen.add(A)
-    assert seen.add(B)
-    assert seen.add(C)
-    assert (A in seen, B in seen, C in seen, len(seen)) == (False, True, True, 2)
+    for each in (A, B, A, C):
+        seen.add([each])
+    assert seen.ids == {B, C}

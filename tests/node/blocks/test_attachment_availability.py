@@ -71,7 +71,7 @@ async def test_committed_attachment_cannot_be_named_again(tmp_path: Path) -> Non
         raw = four.sealed(SEALS)
         assert (await committed(four, "hospital-a", raw, SEALS)).ok
         for name in NAMES:
-            four.nodes[name].node.parts.mempool._settled.hashes.clear()
+            four.nodes[name].node.parts.mempool._settled.ids.clear()
             for attachments in ((SEALS,), ()):
                 with pytest.raises(InvalidMessage) as refused:
                     await four.nodes[name].backend.submit(
@@ -99,7 +99,7 @@ async def test_block_that_reuses_an_attachment_gets_no_vote(tmp_path: Path) -> N
             byzantine = four.nodes["wholesaler"].node
             executed = await proposal(byzantine, raw)
             if in_its_pool:
-                voter.parts.mempool._settled.hashes.clear()
+                voter.parts.mempool._settled.ids.clear()
                 voter.parts.mempool.add(entry(four, raw))
             with pytest.raises(InvalidBlock) as refused:
                 await voter.validate(executed.block, fresh=True, certified=False)
