@@ -11,20 +11,19 @@ is saved and retried later, and the rest of the block is processed normally.
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from chain.block import BLOCK
-from chain.codec import Value
 from chain.transaction import BODY, SIGNED
 from gateway.database import DatabaseProblem
 from gateway.database.retry import run_with_retries
 from gateway.failures import FailurePosition, Failures
 from gateway.submitter import NoQuorum
 from ledger.actions import Action, decode_action, kind_of
-from node.backend import Backend, Busy, FreshBlock
+from node.backend import Backend, Busy, FollowedAction, FreshBlock
 from node.containment import failing, in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -39,16 +38,6 @@ BUSY_S_MAX: Final = 60.0
 """How long to keep retrying an action that raises `Busy`, before it is set aside for later."""
 
 
-class FollowedAction(Value, frozen=True):
-    """A successfully executed action. `transaction` is the index of its transaction in the block,
-    `position` its index in that transaction, and `sender` the transaction's signer."""
-
-    transaction: int
-    position: int
-    sender: bytes
-    action: Action
-
-
 class FollowedBlock(NamedTuple):
     """A committed block, reduced to the successful actions that consumers subscribe to."""
 
@@ -57,16 +46,22 @@ class FollowedBlock(NamedTuple):
     actions: tuple[FollowedAction, ...]
 
 
+def _reduced(block: FreshBlock | FollowedBlock, kinds: frozenset[type[Action]]) -> FollowedBlock:
+    actions = [each for each in block.actions if type(each.action) in kinds]
+    return FollowedBlock(block.height, block.timestamp_ms, tuple(actions))
+
+
 class BlockConsumer(Protocol):
     """A component that processes committed blocks. Its progress is stored under its `name`."""
 
     name: str
     kinds: frozenset[type[Action]]
-    """The action types that the consumer subscribes to. Other actions may be omitted."""
+    """The action types that the consumer subscribes to. It sees only those actions, and only
+    blocks that have one. A consumer with no action types sees the time of every block."""
 
-    def wants(self, block: FollowedBlock) -> bool:
-        """Returns whether this block consumer has any work to do for `block`. Must be fast."""
-        ...
+    def wants(self, block: FollowedBlock) -> bool:  # noqa: ARG002
+        """Returns False if this block consumer has no work to do for `block`. Must be fast."""
+        return True
 
     async def consume(self, block: FollowedBlock) -> None:
         """Processes `block`. Must be idempotent, because the call is repeated after a crash,
@@ -136,17 +131,7 @@ class BlockReader:
 
     def from_memory(self, block: FreshBlock) -> FollowedBlock:
         """Returns the successful actions in `block` that consumers subscribe to."""
-        followed = []
-        committed = zip(block.transactions, block.results, strict=True)
-        for number, (prepared, result) in enumerate(committed):
-            if result.ok:
-                sender = prepared.transaction.sender
-                followed += [
-                    FollowedAction(number, position, sender, action)
-                    for position, action in enumerate(prepared.actions)
-                    if type(action) in self._kinds
-                ]
-        return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
+        return _reduced(block, self._kinds)
 
     def read(self, height: int) -> FollowedBlock:
         """Reads the block at `height` from disk, and returns those of its successful actions that
@@ -187,14 +172,16 @@ class Follower:
         consumers: Sequence[BlockConsumer],
         failures: Failures,
         lag_s: float = 0.0,
+        changed: asyncio.Event | None = None,
     ) -> None:
         """`cursors` stores each consumer's progress, and `failures` the actions to retry. Each new
         block is delayed by `lag_s`, so that low-priority consumers handle several blocks together
-        and leave the CPU to requests."""
+        and leave the CPU to requests. The follower sets `changed` whenever a consumer has
+        advanced or has to wait."""
+        self._changed = changed or asyncio.Event()
         self._backend = backend
         self._lag_s = lag_s
         self._awaited = 0
-        self._expedited = asyncio.Event()
         self._cursors = cursors
         self._failures = failures
         self._states = [_ConsumerState(each) for each in consumers]
@@ -204,8 +191,9 @@ class Follower:
     def expedite(self, height: int) -> None:
         """Delivers the blocks up to `height` at once, because a request is waiting for them.
         Normally, new blocks are delayed briefly so that several can be processed together."""
-        self._awaited = max(self._awaited, height)
-        self._expedited.set()
+        if height > self._awaited:
+            self._awaited = height
+            self._changed.set()
 
     def heights(self) -> dict[str, int]:
         """Returns the last block height that each consumer has processed, by consumer name."""
@@ -216,6 +204,7 @@ class Follower:
         stored = await run_with_retries(self._backend, self._load_cursors)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
+        self._changed.set()
         await self._failures.load()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -251,15 +240,26 @@ class Follower:
             else:
                 block = self._blocks.from_memory(fresh)
                 await asyncio.sleep(0)  # Yields to other tasks between blocks.
-            for state in self._states:
-                if height > state.offered:
-                    if _wants(state.consumer, block):
-                        state.done = state.seen
-                        await state.queue.put(block)
-                    state.offered = height
-            if any(state.seen - state.durable >= CHECKPOINT_BLOCKS for state in self._states):
+            await self._offer(block)
+            if height % CHECKPOINT_BLOCKS == 0:
                 seen = self._unsaved_cursors()
                 await self._backend.in_thread(partial(self._save_cursors, seen))
+
+    async def _offer(self, block: FollowedBlock) -> None:
+        """Queues each consumer's part of `block`, if the consumer wants it."""
+        present = {type(each.action) for each in block.actions}
+        for state in self._states:
+            if block.height <= state.offered:
+                continue
+            kinds = state.consumer.kinds
+            if not kinds or kinds & present:
+                part = _reduced(block, kinds)
+                if _wants(state.consumer, part):
+                    state.done = state.seen
+                    self._changed.set()  # Other consumers have advanced, and the queue may be full.
+                    await state.queue.put(part)
+            state.offered = block.height
+        self._changed.set()
 
     async def _wait_until_caught_up(self) -> None:
         """Waits until the node has caught up with its peers, so that its state is current."""
@@ -278,13 +278,15 @@ class Follower:
             except TimeoutError:
                 pass
             else:
-                state.busy = True
+                state.busy, state.done = True, block.height - 1
+                self._changed.set()
                 await self._pause(block.height)
                 for batch in state.batches(block):
                     if len(batch) == 1 or not await _try_batch(state.consumer, batch):
                         for each in batch:
                             await self._consume(state.consumer, each)
                     state.done = batch[-1].height
+                    self._changed.set()
                 state.busy = False
             if failure is not None and failure[0] <= asyncio.get_running_loop().time():
                 await self._retry(state, failure[1], failure[2])
@@ -292,11 +294,8 @@ class Follower:
     async def _pause(self, height: int) -> None:
         """Waits briefly before processing the newest block, so that several blocks can be processed
         together. Does not wait if a request needs the block at `height`."""
-        if self._lag_s and self._awaited < height >= tip_height(self._backend):
-            self._expedited.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._lag_s):
-                    await self._expedited.wait()
+        if self._lag_s and height >= tip_height(self._backend):
+            await wait_until(lambda: self._awaited >= height, self._changed, self._lag_s)
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
         """Returns once every action in `block` has been processed or stored for a later retry."""
@@ -348,8 +347,7 @@ class Follower:
             part = block._replace(actions=tuple(actions))
             await self._consume_with_retries(consumer, part, busy_until_s)
 
-        wanted = [each for each in block.actions if type(each.action) in consumer.kinds]
-        return await failing(consume, wanted)
+        return await failing(consume, block.actions)
 
     async def _consume_with_retries(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
@@ -368,6 +366,7 @@ class Follower:
                 _LOG.info(
                     "%s is waiting at height %d: %s", consumer.name, block.height, unavailable.code
                 )
+            self._changed.set()
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
@@ -375,15 +374,31 @@ class Follower:
 async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:
     """Processes `blocks` as one batch. Returns False on failure, so that the caller can repeat them
     one by one and attribute the failure to the right block."""
-    actions = (each for block in blocks for each in block.actions)
-    wanted = tuple(each for each in actions if type(each.action) in consumer.kinds)
+    actions = tuple([each for block in blocks for each in block.actions])
     try:
-        await consumer.consume(blocks[0]._replace(actions=wanted))
+        await consumer.consume(blocks[0]._replace(actions=actions))
     except Exception as error:
         if is_local(error):
             raise
         return False
     return True
+
+
+async def wait_until(
+    condition: Callable[[], bool], changed: asyncio.Event, timeout_s: float
+) -> bool:
+    """Waits until `condition` is true, checking it whenever `changed` is set. Returns False if it
+    is still false after `timeout_s`."""
+    if condition():
+        return True
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                changed.clear()
+                await changed.wait()
+                if condition():
+                    return True
+    return condition()
 
 
 def tip_height(backend: Backend) -> int:

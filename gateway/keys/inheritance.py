@@ -14,7 +14,7 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
-from gateway.follower import FollowedBlock
+from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
@@ -31,7 +31,7 @@ from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissin
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 
-class Inheritance:
+class Inheritance(BlockConsumer):
     """Accepts and uses the private keys of departing members. Non-async methods are blocking."""
 
     name = "handover"
@@ -68,9 +68,6 @@ class Inheritance:
             return open_category_key(self._read(epoch.seals), name, self._chain_id, keyring)
         except (AttachmentErased, InvalidMessage, NotARecipient):
             return None
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(isinstance(each.action, HandoverOffer) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Accepts each key handover to this organization, if it contains the keys that it lists."""

@@ -7,7 +7,7 @@ keys of its predecessors in the same way, even to its own readers.
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
@@ -27,14 +27,16 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import access_id, owner_of
-from ledger.schema.consent import ACCESS, AccessLog
-from ledger.state import DecodedState, decoded
+from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, AccessLog
+from ledger.state import DecodedState, StateReader, decoded
 from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_GRANTS_MAX: Final = 64
 ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
+INSPECTED_ACCESSES_MAX: Final = 4
+"""The number of accesses in a block up to which reading their entries needs no worker thread."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
 """If key granting lags this many blocks behind the tip, a temporary follower, which needs no
@@ -63,7 +65,9 @@ class KeyGranter:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(True for _ in _logged_accesses(block))
+        state = self._submitter.backend.store.state
+        inherited = self._inheritance.authors(state)
+        return may_have_access(state, block, lambda it: bool(self._grantable(it, inherited)))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the keys that the accesses in `block` need, in as few transactions as possible.
@@ -128,17 +132,22 @@ class KeyGranter:
         patient = owner_of(access)
         if entry.actor == patient:
             return  # Every epoch is already sealed to the patient when it is opened.
-        is_foreign = entry.organization != self._submitter.member
-        for content in entry.contents:
-            predecessor = inherited.get(content.author)
-            if predecessor is None and not (is_foreign and content.author == self._submitter.owner):
-                continue
+        for content in self._grantable(entry, inherited):
             epochs = needed_epochs(state, access, entry, content, at_ms)
             if epochs:
                 reader = _recipient(state, reader_of(entry), entry.organization)
                 for epoch in epochs:
                     name = CategoryName(patient, content.category, content.author, epoch)
-                    yield PendingGrant(access, name, reader, predecessor)
+                    yield PendingGrant(access, name, reader, inherited.get(content.author))
+
+    def _grantable(self, entry: AccessEntry, inherited: Container[bytes]) -> list[AccessedContent]:
+        """Returns the contents of the access `entry` whose keys this gateway must grant."""
+        is_foreign, owner = entry.organization != self._submitter.member, self._submitter.owner
+        return [
+            it
+            for it in entry.contents
+            if it.author in inherited or (is_foreign and it.author == owner)
+        ]
 
     async def _grant_all(self, due: Sequence[PendingGrant]) -> bool:
         """Commits the key grants in batches. Returns False if the ledger rejected any batch."""
@@ -183,6 +192,15 @@ class KeyGranter:
         if key is None:
             _LOG.error("cannot grant a category key because this gateway does not have it")
         return key
+
+
+def may_have_access(
+    state: StateReader, block: FollowedBlock, matters: Callable[[AccessEntry], bool]
+) -> bool:
+    """Returns False if no access that `block` logs `matters`. This runs in the event loop, so it
+    returns True without looking if there are many accesses."""
+    entries = (ACCESS.get(decoded(state), each) for each in _logged_accesses(block))
+    return len(block.actions) > INSPECTED_ACCESSES_MAX or any(map(matters, filter(None, entries)))
 
 
 def _logged_accesses(block: FollowedBlock) -> Iterator[bytes]:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
-from gateway.follower import FollowedBlock
+from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -68,7 +68,7 @@ class _PendingReseal(NamedTuple):
     """Maps the owner ID of each of this organization's predecessors to its member ID."""
 
 
-class KeyResealer:
+class KeyResealer(BlockConsumer):
     """A block consumer that reseals category keys to a patient's new encryption key."""
 
     name = "reseal"
@@ -79,9 +79,6 @@ class KeyResealer:
         self._keyring = keyring
         self._rotator = rotator
         self._inheritance = Inheritance(submitter)
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the category keys of each patient whose encryption key changed, and seals the old

@@ -33,7 +33,7 @@ from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import seal
 from client.errors import Tampered
-from gateway.follower import FollowedAction, FollowedBlock
+from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -58,6 +58,7 @@ from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.record import KeyRelease
 from ledger.state import DecodedState, decoded
+from node.backend import FollowedAction
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_ROTATIONS_MAX: Final = 32
@@ -71,7 +72,7 @@ class OverdueRotation(NamedTuple):
     recipients: tuple[Recipient, ...]
 
 
-class KeyRotator:
+class KeyRotator(BlockConsumer):
     """The block consumer that rotates this organization's category keys for patients' records."""
 
     name = "rotation"
@@ -94,9 +95,6 @@ class KeyRotator:
         """A second block consumer, which triggers rotations when consents expire."""
 
     # Rotations triggered by blocks.
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the category keys of the patients whose readers lost access in `block`, and

@@ -13,7 +13,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.database import Database
-from gateway.follower import FollowedBlock
+from gateway.follower import BlockConsumer, FollowedBlock
 from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action
@@ -48,7 +48,7 @@ async def declare_object_store(submitter: Submitter) -> None:
         await asyncio.sleep(DECLARE_POLL_S)
 
 
-class Eraser:
+class Eraser(BlockConsumer):
     """A block consumer that deletes the gateway's copies of erased data. It does so through
     callbacks from the components that store such data, such as the vault and the record index."""
 
@@ -76,9 +76,6 @@ class Eraser:
 
     def add_forget_hook(self, forget: Forget) -> None:
         self._forget.append(forget)
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Deletes the data that `block` erased or moved, and attests each erasure."""

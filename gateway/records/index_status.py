@@ -11,11 +11,10 @@ from typing import Final
 from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
 from gateway.database.retry import run_with_retries
-from gateway.follower import READY_POLL_S, tip_height
+from gateway.follower import READY_POLL_S, tip_height, wait_until
 from node.backend import Backend, Busy
 
 WAIT_S: Final = 10.0
-POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
 """The database key that stores the height from which the record index follows new blocks. Earlier
 blocks are indexed as part of a rebuild."""
@@ -26,11 +25,18 @@ class IndexStatus:
     """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout."""
 
     def __init__(
-        self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
+        self,
+        backend: Backend,
+        database: Database,
+        indexed: Callable[[int], int],
+        first_live: str,
+        changed: asyncio.Event,
     ) -> None:
         """The callback `indexed(needed)` returns the block height that the search index has
         reached, and speeds up indexing if that is below `needed`. `first_live` is the name under
-        which `database` stores the height at which the index's initial build ends."""
+        which `database` stores the height at which the index's initial build ends.
+        `changed` is the event that the index's follower sets."""
+        self._changed = changed
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -52,11 +58,13 @@ class IndexStatus:
             self._backend, partial(self._cursors.cursor, self._first_live)
         )
         self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
+        self._changed.set()
         while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
         tip = self._started_at = tip_height(self._backend)
         if not first:
             self._rebuilt_at = tip
+            self._changed.set()
             await run_with_retries(
                 self._backend, partial(self._cursors.advance, self._first_live, tip + 1)
             )
@@ -89,17 +97,17 @@ class IndexStatus:
         await self._wait_for(self._wanted)
 
     async def _wait_for(self, height: int) -> None:
-        clock = asyncio.get_running_loop().time
-        deadline_s = clock() + WAIT_S
-        while True:
+        def is_indexed() -> bool:
             needed = max(height, self._or_tip(self._rebuilt_at))
             if self._is_loaded and self._indexed(needed) >= needed:
-                return
+                return True
             if (problem := self._database.problem) is not None:
                 raise DatabaseProblem(problem.code)
-            if clock() >= deadline_s:
-                raise Busy("gateway.behind", "the gateway is still indexing earlier blocks")
-            await asyncio.sleep(POLL_S)
+            return False
+
+        self._changed.set()  # Background indexing stops pausing for the `awaited_height`.
+        if not await wait_until(is_indexed, self._changed, WAIT_S):
+            raise Busy("gateway.behind", "the gateway is still indexing earlier blocks")
 
     def _or_tip(self, height: int | None) -> int:
         return tip_height(self._backend) if height is None else height

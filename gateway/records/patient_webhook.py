@@ -51,7 +51,7 @@ class PatientWebhook:
 
     def wants(self, block: FollowedBlock) -> bool:
         age_ms = self._submitter.clock.wall_ms() - block.timestamp_ms
-        return bool(block.actions) and age_ms < AGE_MS_MAX
+        return age_ms < AGE_MS_MAX
 
     async def consume(self, block: FollowedBlock) -> None:
         """Notifies the webhook of `block`, retrying until that succeeds or the block is too old."""

@@ -6,10 +6,10 @@ a burst of thousands of records takes only a small share of the node's CPU time.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
-from gateway.follower import READY_POLL_S, FollowedBlock
+from gateway.follower import FollowedBlock, wait_until
 from gateway.records.record_index import CURSOR, RecordIndex
 from ledger import queries
 from ledger.actions import Action
@@ -41,10 +41,16 @@ class RecordIndexUpdater:
     kinds: frozenset[type[Action]] = frozenset({RecordPut, RecordAmend, RecordRetract})
 
     def __init__(
-        self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
+        self,
+        record_index: RecordIndex,
+        backend: Backend,
+        member: str,
+        awaited: Callable[[], int],
+        changed: asyncio.Event,
     ) -> None:
         """Creates an index updater for `member`. It indexes blocks up to height `awaited()` without
-        pausing, because requests are waiting for them."""
+        pausing, because requests are waiting for them. A new request sets `changed`."""
+        self._changed = changed
         self._record_index = record_index
         self._backend = backend
         self._member = member
@@ -52,7 +58,10 @@ class RecordIndexUpdater:
         self._awaited = awaited
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(True for _ in _changes(block))
+        return any(
+            sender not in self._organizations or self._may_be_indexable(sender, change)
+            for sender, change in _changes(block)
+        )
 
     async def consume(self, block: FollowedBlock) -> None:
         """Indexes the records in `block` that this organization may index."""
@@ -70,8 +79,9 @@ class RecordIndexUpdater:
             await self._record_index.index(part, block.height - 1)
             if len(records) > BATCH_RECORDS:
                 end_s = min(until_s, started_s + THROTTLE_FACTOR * (loop.time() - started_s))
-                while block.height > self._awaited() and loop.time() < end_s:  # noqa: ASYNC110
-                    await asyncio.sleep(READY_POLL_S)
+                await wait_until(
+                    lambda: block.height <= self._awaited(), self._changed, end_s - loop.time()
+                )
 
     def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
         """Returns False if `change` creates another organization's patient record, which is not
@@ -83,7 +93,7 @@ class RecordIndexUpdater:
 
     async def _look_up_senders(self, block: FollowedBlock) -> None:
         """Caches the organization that each transaction sender in `block` belongs to."""
-        senders = dict.fromkeys(each.sender for each in block.actions)
+        senders = {each.sender for each in block.actions}
         unknown = [each for each in senders if each not in self._organizations]
         if not unknown:
             return
@@ -99,7 +109,5 @@ class RecordIndexUpdater:
         return {each: entry.organization for each, entry in entries.items() if entry is not None}
 
 
-def _changes(block: FollowedBlock) -> Iterator[tuple[bytes, Change]]:
-    for each in block.actions:
-        if isinstance(each.action, Change):
-            yield each.sender, each.action
+def _changes(block: FollowedBlock) -> list[tuple[bytes, Change]]:
+    return [(it.sender, it.action) for it in block.actions if isinstance(it.action, Change)]

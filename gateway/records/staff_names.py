@@ -16,6 +16,7 @@ from client.crypto.category import Recipient
 from gateway.apps.registry import App
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.follower import FollowedBlock
+from gateway.keys.key_grants import may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
 from gateway.operator_file import OperatorFile, by_principal
 from gateway.submitter import Submitter
@@ -104,7 +105,10 @@ class ReaderIntroducer:
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
+        if any(type(each.action) in KEY_CHANGES for each in block.actions):
+            return True
+        state, member = self._submitter.backend.store.state, self._submitter.member
+        return may_have_access(state, block, lambda entry: entry.organization == member)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Sends each patient the encrypted names of this organization's staff who read their

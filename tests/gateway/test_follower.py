@@ -8,7 +8,7 @@ import pytest
 
 from chain.genesis import Parameters
 from gateway import follower as module
-from gateway.follower import Follower
+from gateway.follower import FollowedBlock, Follower
 from gateway.submitter import NoQuorum
 from ledger.actions import ACTION, kind_of
 from ledger.prepare import prepare
@@ -221,3 +221,34 @@ async def test_busy_consumer_keeps_reporting_its_last_height(harness: Harness) -
         await harness.grant()
         await async_until(lambda: follower._states[0].busy)
         assert follower.heights() == {"listener": before}
+
+
+async def test_consumer_is_asked_only_about_its_own_kinds_of_action(harness: Harness) -> None:
+    asked: list[list[type]] = []
+
+    class Curious(Listener):
+        def wants(self, block: FollowedBlock) -> bool:
+            asked.append([type(each.action) for each in block.actions])
+            return False
+
+    curious = Curious("curious", frozenset({PatientRegister}))
+    async with following(harness, curious, Listener("other", frozenset({RecordPut}))) as follower:
+        await harness.register(TEXT)
+        await harness.put(TEXT)
+        await async_until(lambda: set(follower.heights().values()) == {harness.height()})
+    assert asked == [[PatientRegister]]
+
+
+async def test_request_for_an_unrelated_block_does_not_wait_for_a_later_one(
+    harness: Harness,
+) -> None:
+    await harness.register()
+    listener = Listener(held=(held := asyncio.Event()))
+    async with following(harness, listener, lag_s=3_600) as follower:
+        consent = await harness.grant()
+        await harness.put(TEXT)
+        follower.expedite(needed := harness.height())
+        await harness.revoke(consent)
+        await async_until(lambda: follower._states[0].offered == harness.height())
+        held.set()
+        await async_until(lambda: follower.heights() == {"listener": needed})

@@ -17,7 +17,7 @@ from client.event_capture import own_key
 from gateway.database import DatabaseProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
 from gateway.epcis.service.event_index import TERMS_MAX, EventIndex, Listing, Progress
-from gateway.follower import FollowedBlock
+from gateway.follower import BlockConsumer, FollowedBlock
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
 from node.backend import Backend, Busy
@@ -32,7 +32,7 @@ Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
 contradicts its entry."""
 
 
-class EventIndexer:
+class EventIndexer(BlockConsumer):
     """Adds the events in new blocks to the event index. Its coroutines raise `DatabaseProblem`."""
 
     name = "events"
@@ -51,9 +51,6 @@ class EventIndexer:
 
     async def load(self) -> None:
         await self._note(await self._backend.in_thread(self._index.progress))
-
-    def wants(self, block: FollowedBlock) -> bool:
-        return any(isinstance(each.action, SupplyCapture) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Indexes all events up to the last one in `block`."""

@@ -10,7 +10,7 @@ import pytest
 
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.fhir.index.tables import SCHEMA as SEARCH_SCHEMA
-from gateway.follower import FollowedAction, FollowedBlock
+from gateway.follower import FollowedBlock
 from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records import permitted_periods, visibility
 from gateway.records.permissions import Requester
@@ -27,6 +27,7 @@ from ledger.schema.identity import ORGANIZATION
 from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import SCOPE
 from ledger.state import DecodedState
+from node.backend import FollowedAction
 from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,

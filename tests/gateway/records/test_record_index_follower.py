@@ -1,13 +1,15 @@
 """Tests that the index updater skips the records that the organization cannot index."""
 
+import asyncio
 from collections.abc import Sequence
 from typing import cast
 
-from gateway.follower import FollowedAction, FollowedBlock
+from gateway.follower import FollowedBlock
 from gateway.records.record_index import RecordIndex
 from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger.ids import new_record_id, organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
+from node.backend import FollowedAction
 from tests.gateway.harness import Harness, Hospital
 
 
@@ -42,7 +44,11 @@ async def test_skips_other_organizations_patient_records_until_they_change(
     )
     record_index = RecordingIndex()
     consumer = RecordIndexUpdater(
-        cast("RecordIndex", record_index), harness.solo, harness.a.submitter.member, lambda: 0
+        cast("RecordIndex", record_index),
+        harness.solo,
+        harness.a.submitter.member,
+        lambda: 0,
+        asyncio.Event(),
     )
     assert consumer.wants(block)
     await consumer.consume(block)
