@@ -11,8 +11,7 @@ include the whole document, so they are never kept as the cause of an error.
 import json
 import re
 from itertools import islice
-from json.encoder import encode_basestring
-from typing import Final, Literal, NoReturn, TypeAlias
+from typing import Final, NoReturn, TypeAlias
 
 import msgspec
 
@@ -34,6 +33,8 @@ _BEFORE_VALUE: Final = re.compile(
 """Matches up to the next comma or opening bracket outside a string, in order to count JSON values.
 It accepts an unterminated string, because failing on one would make the search quadratic."""
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_ESCAPED_SURROGATE: Final = re.compile(rb"\\u[dD]")
+"""The start of an escaped surrogate. Valid UTF-8 has no other way to put one into a string."""
 
 
 class Number:
@@ -89,7 +90,7 @@ def parse(raw: bytes, field: str = "") -> Value:
     if failure is not None:
         raise InvalidMessage(failure[0], field, failure[1])
     try:
-        _check(value, 0)
+        _check(value, 0, strings=_ESCAPED_SURROGATE.search(raw) is not None)
     except _Fault as fault:
         for step in reversed(fault.steps):
             field = below(field, step) if isinstance(step, str) else f"{field}[{step}]"
@@ -120,15 +121,20 @@ def values_at_most(raw: bytes) -> int:
 
 
 def canonical(value: Value) -> bytes:
-    parts: list[str] = []
-    _write(value, parts)
-    return "".join(parts).encode()
+    """Serializes `value` in canonical form, so that equal values give equal bytes."""
+    # msgspec can sort keys too, but takes quadratic time on an order that a client can choose.
+    return compact(_with_sorted_keys(value))
 
 
-def compact(value: object, order: Literal["sorted"] | None = None) -> bytes:
-    """Serializes `value` as compact JSON, sorting its keys if `order` is `sorted`. This is several
-    times faster than producing canonical JSON, but may give different bytes."""
-    return msgspec.json.encode(value, enc_hook=lambda it: msgspec.Raw(it.text), order=order)
+def _number_text(value: object) -> msgspec.Raw:
+    if not isinstance(value, Number):
+        raise TypeError(f"{type(value).__name__} is not a JSON value")
+    return msgspec.Raw(value.text)
+
+
+compact: Final = msgspec.json.Encoder(enc_hook=_number_text).encode
+"""Serializes a value like `canonical`, but leaves its keys in their order. This is many times
+faster than walking the value, so it is also the cheapest way to recognize or search one."""
 
 
 def below(field: str, key: str) -> str:
@@ -169,48 +175,38 @@ _DECODER: Final = json.JSONDecoder(
 )
 
 
-def _check(value: object, depth: int) -> None:
+def _check(value: object, depth: int, *, strings: bool) -> None:
+    """Raises `_Fault` if `value` is invalid. `strings` is false if all its strings are valid."""
     if depth > DEPTH_MAX:
         raise _Fault("json.too_deep", f"the JSON is over {DEPTH_MAX} levels deep")
-    if isinstance(value, str):
-        if not value.isascii() and _SURROGATE.search(value):
-            raise _Fault("json.lone_surrogate", "the string has an unpaired surrogate")
-    elif isinstance(value, (dict, list)):
+    if isinstance(value, (dict, list)):
         for step, member in value.items() if isinstance(value, dict) else enumerate(value):
             try:
-                if isinstance(step, str) and not step.isascii():
-                    _check(step, depth)
-                _check(member, depth + 1)
+                if strings and isinstance(step, str) and not step.isascii():
+                    _check(step, depth, strings=strings)
+                # Even a valid string can be nested too deeply.
+                if strings or type(member) is not str or depth == DEPTH_MAX:
+                    _check(member, depth + 1, strings=strings)
             except _Fault as fault:
                 fault.steps.append(step)
                 raise
+    elif isinstance(value, str) and not value.isascii() and _SURROGATE.search(value):
+        raise _Fault("json.lone_surrogate", "the string has an unpaired surrogate")
     elif isinstance(value, Number) and len(value.text) > NUMBER_TEXT_MAX:
         raise _Fault("json.number_too_long", f"the number exceeds {NUMBER_TEXT_MAX} characters")
     elif isinstance(value, _RepeatedKey):
         raise _Fault("json.repeated_key", "the object has a duplicate key")
 
 
-def _write(value: Value, parts: list[str]) -> None:
+def _with_sorted_keys(value: Value) -> Value:
     match value:
         case dict():
-            separator = "{"
+            members = {}
             for key in sorted(value):
-                parts += (separator, encode_basestring(key), ":")
-                _write(value[key], parts)
-                separator = ","
-            parts.append("}" if value else "{}")
+                member = value[key]
+                members[key] = member if type(member) is str else _with_sorted_keys(member)
+            return members
         case list():
-            separator = "["
-            for item in value:
-                parts.append(separator)
-                _write(item, parts)
-                separator = ","
-            parts.append("]" if value else "[]")
-        case str():
-            parts.append(encode_basestring(value))
-        case Number():
-            parts.append(value.text)
-        case None:
-            parts.append("null")
-        case bool():
-            parts.append("true" if value else "false")
+            return list(map(_with_sorted_keys, value))
+        case _:
+            return value

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from client.fhir_json import DEPTH_MAX, Number, canonical, parse
+from client.fhir_json import DEPTH_MAX, Number, Value, canonical, compact, parse
 from tests.support.cpu_time import cpu_s, verification_s
 
 CANARY = "Kowalczyk-77"
@@ -53,8 +53,32 @@ def test_keys_are_sorted_by_code_point() -> None:
     )
 
 
-def test_control_characters_stay_escaped() -> None:
-    assert canonical_text('"\\u0001\\n\\""') == '"\\u0001\\n\\""'
+def test_only_control_characters_quotes_and_backslashes_are_escaped() -> None:
+    """These bytes are sealed and hashed, so a new version of a library must not change them."""
+    text = "".join(map(chr, range(0x20))) + '"\\'
+    escaped = (
+        rb'"\u0000\u0001\u0002\u0003\u0004\u0005\u0006\u0007\b\t\n\u000b\f\r\u000e\u000f'
+        rb"\u0010\u0011\u0012\u0013\u0014\u0015\u0016\u0017"
+        rb'\u0018\u0019\u001a\u001b\u001c\u001d\u001e\u001f\"\\"'
+    )
+    assert canonical({text: text}) == b"{%b:%b}" % (escaped, escaped)
+    points = (*range(0x20, 0xD800), *range(0xE000, 0x110000))
+    others = "".join(map(chr, points)).replace('"', "").replace("\\", "")
+    assert canonical(others) == f'"{others}"'.encode()
+
+
+def test_keys_are_sorted_at_every_level_before_they_are_escaped() -> None:
+    value: Value = [{"a": [{"ab": None, "a": False, "A": Number("1.0"), "\n": [], "": {}}]}]
+    assert canonical(value) == rb'[{"a":[{"":{},"\n":[],"A":1.0,"a":false,"ab":null}]}]'
+    assert compact(value) == rb'[{"a":[{"ab":null,"a":false,"A":1.0,"\n":[],"":{}}]}]'
+
+
+def test_no_order_of_keys_is_slow_to_sort() -> None:
+    """A quicksort takes quadratic time if only the last key is out of place."""
+    keys = [f"{number:05}" for number in range(20_000)]
+    easy: Value = dict.fromkeys(keys)
+    hard: Value = dict.fromkeys(keys[1:] + keys[:1])
+    assert cpu_s(lambda: canonical(hard), runs=3) < 20 * cpu_s(lambda: canonical(easy), runs=3)
 
 
 @pytest.mark.parametrize(
@@ -73,6 +97,9 @@ def test_control_characters_stay_escaped() -> None:
         (b"{'a': 1}", "json.malformed", "resource"),
         (b'"tab\tinside"', "json.malformed", "resource"),
         (b'{"a": "\\ud800"}', "json.lone_surrogate", "resource.a"),
+        (b'{"a": ["\\uDC00"]}', "json.lone_surrogate", "resource.a[0]"),
+        (b'{"\\ud800": 1}', "json.lone_surrogate", "resource.?"),
+        (b'{"a": "\xed\xa0\x80"}', "json.not_utf8", "resource"),
         (b'{"a": 1' + b"0" * 64 + b"}", "json.number_too_long", "resource.a"),
     ],
 )
@@ -86,11 +113,12 @@ def test_error_gives_the_line_and_column() -> None:
 
 
 @pytest.mark.parametrize("opening", [b"[", b'{"a":'])
-def test_depth_is_bounded(opening: bytes) -> None:
+@pytest.mark.parametrize("value", [b"1", b'"a"'])
+def test_depth_is_bounded(opening: bytes, value: bytes) -> None:
     closing = {b"[": b"]", b'{"a":': b"}"}[opening]
-    parse(opening * DEPTH_MAX + b"1" + closing * DEPTH_MAX)
+    parse(opening * DEPTH_MAX + value + closing * DEPTH_MAX)
     for depth in (DEPTH_MAX + 1, 5_000):
-        assert parse_error(opening * depth + b"1" + closing * depth).code == "json.too_deep"
+        assert parse_error(opening * depth + value + closing * depth).code == "json.too_deep"
 
 
 def test_size_is_bounded() -> None:

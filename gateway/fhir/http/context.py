@@ -13,7 +13,7 @@ from typing import Final, Protocol, TypeVar
 from aiohttp import web
 
 from client.crypto.sealing import Random, seeded
-from client.fhir_json import Value, canonical, compact, parse
+from client.fhir_json import Value, canonical, parse
 from client.wire import IDEMPOTENCY_HEADER
 from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.http import errors
@@ -321,7 +321,7 @@ class RequestContext:
         if not key:
             return self.gateway.submitter.random
         parts = (self.requester.principal.hex(), key, str(entry.index), owner.hex())
-        named = ascii(parts).encode() + compact(entry.resource, order="sorted")
+        named = ascii(parts).encode() + canonical(entry.resource)
         return seeded(hmac.digest(self.gateway.vault.derive_for_ids(b"repeats"), named, "sha256"))
 
     def may_read(self, record: bytes) -> bool:

@@ -148,3 +148,9 @@ OPERATIONS = st.fixed_dictionaries(
 def test_unusual_pointers_are_rejected_without_crashing(patch: Any) -> None:
     with suppress(FhirProblem):
         assert applied(patch)["id"] == "1"
+
+
+def test_copying_from_the_end_of_an_array_is_rejected() -> None:
+    with pytest.raises(FhirProblem) as caught:
+        applied([{"op": "copy", "from": "/telecom/-", "path": "/contact"}])
+    assert caught.value.status == 422
