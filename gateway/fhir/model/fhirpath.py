@@ -29,16 +29,38 @@ def compiled(expression: Expression) -> Evaluate:
         return lambda _: constant
     left = compiled(operands[0])
     if name == "member":
-        names = frozenset(prefix + each for each in operands[1:] for prefix in ("", "_"))
+        names = _json_names(operands[1:])
         return lambda this: _members(left(this), names)
     if len(operands) == 1:
         unary = _UNARY[name]
         return lambda this: unary(left(this))
     [right] = map(compiled, operands[1:])
+    return _combined(name, left, right)
+
+
+def _combined(name: str, left: Evaluate, right: Evaluate) -> Evaluate:
+    if name == "or":
+        return lambda this: first if (first := left(this)) == [True] else _or(first, right(this))
     if name == "where":
         return lambda this: [each for each in left(this) if right(each) == [True]]
     binary = _BINARY[name]
     return lambda this: binary(left(this), right(this))
+
+
+def fields_read(expression: Expression) -> frozenset[str] | None:
+    """Returns the JSON fields of its input that `expression` may read, or None if it may read the
+    input as a whole."""
+    name, *operands = expression
+    if name == "this":
+        return None
+    if name == "member" and operands[0] == ["this"]:
+        return _json_names(operands[1:])
+    parts = [fields_read(each) for each in operands if isinstance(each, list)]
+    return None if None in parts else frozenset().union(*filter(None, parts))
+
+
+def _json_names(elements: list[str]) -> frozenset[str]:
+    return frozenset(prefix + each for each in elements for prefix in ("", "_"))
 
 
 def _members(objects: Items, names: frozenset[str]) -> Items:
@@ -125,7 +147,6 @@ _UNARY: Final[Mapping[str, Callable[[Items], Items]]] = {
     "toString": lambda items: [each.text if isinstance(each, Number) else each for each in items],
 }
 _BINARY: Final[Mapping[str, Callable[[Items, Items], Items]]] = {
-    "or": _or,
     "and": lambda left, right: _not(_or(_not(left), _not(right))),
     "implies": lambda left, right: _or(_not(left), right),
     "xor": _known(lambda left, right: left != right),

@@ -15,7 +15,7 @@ from msgspec import json
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
 from gateway.fhir.model import narrative
-from gateway.fhir.model.fhirpath import Evaluate, compiled
+from gateway.fhir.model.fhirpath import compiled, fields_read
 from gateway.fhir.model.names import Resource
 from gateway.fhir.model.outcome import Issue
 from gateway.fhir.model.r4 import R4, Invariant
@@ -24,6 +24,18 @@ from gateway.fhir.model.references import type_of
 _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
+class _Rule:
+    """An invariant that is evaluated from HL7's expression."""
+
+    def __init__(self, invariant: Invariant) -> None:
+        self.invariant = invariant
+        self.evaluate = compiled(invariant.expression)
+        holds_if_empty = self.evaluate({}) != [False]
+        self.triggers = fields_read(invariant.expression) if holds_if_empty else None
+        """An object needs one of these fields to violate the invariant. If None, any object can."""
+
+
+@cache
 def has_invariants(kind: str) -> bool:
     return kind in _WRITTEN or bool(_generated(kind))
 
@@ -31,8 +43,10 @@ def has_invariants(kind: str) -> bool:
 def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
     """Yields an issue for each invariant of the FHIR type `kind` that `value` violates. Skips those
     that cannot be evaluated, such as low <= high for a Range with two different units."""
-    for invariant, evaluate in _generated(kind):
-        if evaluate(value) == [False]:
+    for rule in _generated(kind):
+        applies = rule.triggers is None or not rule.triggers.isdisjoint(value)
+        if applies and rule.evaluate(value) == [False]:
+            invariant = rule.invariant
             where = f"{path}.{invariant.element}" if invariant.element else path
             yield _issue(invariant.key, invariant.text, where)
     if kind in _WRITTEN:
@@ -51,9 +65,9 @@ def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
 
 
 @cache
-def _generated(kind: str) -> tuple[tuple[Invariant, Evaluate], ...]:
+def _generated(kind: str) -> tuple[_Rule, ...]:
     found = json.decode(R4.invariants.get(kind, b"[]"), type=list[Invariant])
-    return tuple((each, compiled(each.expression)) for each in found)
+    return tuple(map(_Rule, found))
 
 
 def _issue(key: str, text: str, path: str) -> Issue:

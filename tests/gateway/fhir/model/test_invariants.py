@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from gateway.fhir.model.fhirpath import fields_read
 from gateway.fhir.model.invariants import violations
 from gateway.fhir.model.r4 import R4
 from tests.gateway.fhir.index.archive import value
@@ -128,3 +129,9 @@ def test_project_sample_resources_are_valid() -> None:
                 assert faults(value(entry["resource"])) == [], file.name
                 checked += 1
     assert checked > 10
+
+
+def test_an_expression_reads_the_fields_of_all_its_operands() -> None:
+    low, high = ["member", ["member", ["this"], "low"], "value"], ["member", ["this"], "high"]
+    assert fields_read(["<=", low, high]) == {"low", "_low", "high", "_high"}
+    assert fields_read(["<=", low, ["count", ["this"]]]) is None
