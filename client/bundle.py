@@ -71,13 +71,16 @@ def objects_at(
     together with its exact position, such as `entry[2].item`."""
     for path in paths:
         name, _, rest = path.partition(".")
-        member = value.get(name)
-        for index, each in enumerate(member if isinstance(member, list) else [member]):
+        if (member := value.get(name)) is None:
+            continue
+        items = member if isinstance(member, list) else [member]
+        for index, each in enumerate(items):
             if not isinstance(each, dict):
                 continue
-            place = f"{name}[{index}]" if isinstance(member, list) else name
+            place = f"{name}[{index}]" if items is member else name
             if rest:
-                yield from ((f"{place}.{at}", inner) for at, inner in objects_at(each, (rest,)))
+                for at, inner in objects_at(each, (rest,)):
+                    yield f"{place}.{at}", inner
             else:
                 yield place, each
 

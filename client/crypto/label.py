@@ -56,7 +56,9 @@ def label_of(content: bytes) -> bytes:
     if not kind:
         return NO_LABEL
     concept = next((resource[name] for name in _CONCEPTS if resource[name]), None)
-    dates = (_text(resource, name) or _text(resource, name, "start") for name in _DATES)
+    dates = (
+        _text(resource, name) or _text(resource, name, "start") for name in _DATES if resource[name]
+    )
     system = _SYSTEMS.get(_text(concept, "coding", "system"))
     return encode_label(
         kind,

@@ -58,8 +58,9 @@ class PrivateKey(Redacted, frozen=True, dict=True, gc=True):
 
     @cached_property
     def public(self) -> EncryptionKey:
-        private = _private(self)
-        if isinstance(private, X25519PrivateKey):
+        check_private_key(self, "private_key")
+        if self.suite == Suite.X25519.value:
+            private = X25519PrivateKey.from_private_bytes(self.secret)
             return EncryptionKey(self.suite, private.public_key().public_bytes_raw())
         mlkem, x25519 = _hybrid_parts(self.secret)
         raw = mlkem.public_key().public_bytes_raw() + x25519.public_key().public_bytes_raw()

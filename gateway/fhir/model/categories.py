@@ -64,7 +64,7 @@ def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
     """Returns the id of the category of `owner` that a `meta.tag` of `resource` selects by name or
     by hex id, or None if there is no such tag. Of several, `restricted` wins, or else the first."""
     found = [derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource)]
-    if (restricted := restricted_category(owner)) in found:
+    if found and (restricted := restricted_category(owner)) in found:
         return restricted
     return next(filter(None, found), None)
 
@@ -186,9 +186,8 @@ def _own_category(
     in_labeled_bundle = is_labeled(step.entry.bundle_meta, rules.restricted_labels)
     if labeled or in_labeled_bundle or stored.was_restricted(step):
         return restricted
-    summary = stored.summary(owner)
-    is_chosen = tagged or "general" in _tags(resource) or current not in {None, summary}
-    if is_chosen or step.type not in rules.emergency_types:
+    may_move = step.type in rules.emergency_types and not (tagged or "general" in _tags(resource))
+    if not may_move or current not in {None, summary := stored.summary(owner)}:
         return current
     if not step.type.startswith("Medication"):
         return summary

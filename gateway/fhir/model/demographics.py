@@ -242,7 +242,7 @@ def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
 
 def _letters(name: str) -> str:
     """Strips case, accents, spaces and punctuation, so that O'Brien equals OBRIEN."""
-    return "".join(each for each in fold(name) if each.isalnum())
+    return "".join(filter(str.isalnum, fold(name)))
 
 
 def _objects(value: Value) -> Iterator[dict[str, Value]]:

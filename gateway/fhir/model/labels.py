@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from client.bundle import objects_at
-from client.fhir_json import Value
+from client.fhir_json import Value, compact
 
 _HARMLESS: Final = {
     re.compile(r"(.*v3[-/]Confidentiality|(urn:oid:)?2\.16\.840\.1\.113883\.5\.25|)"): "U L M N",
@@ -21,6 +21,9 @@ treated as a Confidentiality code."""
 def is_labeled(value: Value, more: Collection[str]) -> bool:
     """Returns whether a restricting label occurs anywhere in `value`, such as in a contained
     resource. `more` lists additional restricting labels, as `system|code`."""
+    raw = compact(value)
+    if b'"security' not in raw and b'"confidentiality"' not in raw:
+        return False  # None of the fields that `_labels` reads occurs, so spare it the walk.
     return any(
         f"{system}|{code}" in more
         or any(name.fullmatch(system) and code not in it.split() for name, it in _HARMLESS.items())

@@ -14,14 +14,16 @@ from gateway.fhir.model.provenance import RECEIPT_FORMAT
 
 Resource = dict[str, Value]
 
-_LEDGER_MARKS: Final = (
-    ("AuditEvent", "source.observer.identifier", "system", MEMBER),
-    ("Consent", "policy", "uri", LEDGER_POLICY),
-    ("Provenance", "entity.what.identifier", "system", TRANSACTION),
-    ("Provenance", "signature", "sigFormat", RECEIPT_FORMAT),
-)
-"""How to recognize a resource that the gateway built from the ledger. Each item is (resource type,
-path to an object in the resource, field of that object, value that the field has)."""
+_LEDGER_MARKS: Final = {
+    "AuditEvent": [("source.observer.identifier", "system", MEMBER)],
+    "Consent": [("policy", "uri", LEDGER_POLICY)],
+    "Provenance": [
+        ("entity.what.identifier", "system", TRANSACTION),
+        ("signature", "sigFormat", RECEIPT_FORMAT),
+    ],
+}
+"""How to recognize a resource that the gateway built from the ledger, by resource type. Each item
+is (path to an object in the resource, field of that object, value that the field has)."""
 _SERVER_MANAGED: Final = (
     "versionId",
     "lastUpdated",
@@ -56,9 +58,12 @@ def with_origin(resource: Resource) -> Resource:
 def is_ledgers(resource: Resource) -> bool:
     """Returns whether `resource` looks like a Consent, AuditEvent or Provenance that the gateway
     builds from the ledger. Clients may not store such a resource as a record."""
+    marks = _LEDGER_MARKS.get(str(resource.get("resourceType")))
+    if marks is None:
+        return False
     return is_privacy_consent(resource) or any(
-        resource.get("resourceType") == kind and each.get(name) == mark
-        for kind, path, name, mark in _LEDGER_MARKS
+        each.get(name) == mark
+        for path, name, mark in marks
         for _, each in objects_at(resource, (path,))
     )
 

@@ -2,8 +2,8 @@
 
 import binascii
 import re
-from calendar import monthrange
 from collections.abc import Callable, Mapping
+from datetime import date
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -24,8 +24,9 @@ _DATE_TIME: Final = re.compile(rf"{_YEAR}(?:-{_MONTH}(?:-{_DAY}(?:T{_CLOCK}{_ZON
 _INSTANT: Final = re.compile(rf"{_YEAR}-{_MONTH}-{_DAY}T{_CLOCK}{_ZONE}\Z")
 _TIME: Final = re.compile(rf"{_CLOCK}\Z")
 _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
-_CODE: Final = re.compile(r"[^\s]+(?: [^\s]+)*\Z")
-_URI: Final = re.compile(r"\S+\Z")
+_WORD: Final = r"[^\s\x00-\x1f\x7f]+"
+_CODE: Final = re.compile(rf"{_WORD}(?: {_WORD})*\Z")
+_URI: Final = re.compile(rf"{_WORD}\Z")
 _OID: Final = re.compile(r"urn:oid:[0-2](?:\.(?:0|[1-9][0-9]*))+\Z")
 _UUID: Final = re.compile(r"urn:uuid:[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
@@ -49,15 +50,13 @@ def fault(kind: str, value: Value) -> Fault | None:
     if kind in _NUMBERS:
         if not isinstance(value, Number):
             return Fault(json_type=True, text="expected a number")
-        return _fault(_NUMBERS[kind](value.text))
-    if not isinstance(value, str):
+        text = _NUMBERS[kind](value.text)
+    elif not isinstance(value, str):
         return Fault(json_type=True, text="expected a string")
-    if not value or value.isspace():
-        return Fault(json_type=False, text="empty strings are not allowed; omit the element")
-    return _fault(_TEXTS[kind](value))
-
-
-def _fault(text: str | None) -> Fault | None:
+    elif not value or value.isspace():
+        text = "empty strings are not allowed; omit the element"
+    else:
+        text = _TEXTS[kind](value)
     return None if text is None else Fault(json_type=False, text=text)
 
 
@@ -75,7 +74,7 @@ def _string(text: str) -> str | None:
 
 def _matching(pattern: re.Pattern[str], expected: str) -> Callable[[str], str | None]:
     def check(text: str) -> str | None:
-        if len(text) > STRING_LENGTH_MAX or not pattern.match(text) or _CONTROL.search(text):
+        if len(text) > STRING_LENGTH_MAX or not pattern.match(text):
             return f"expected {expected}"
         return None
 
@@ -90,7 +89,9 @@ def _dated(pattern: re.Pattern[str], expected: str) -> Callable[[str], str | Non
         year, month, day = parts.groups()
         if int(year) == 0:
             return "there is no year 0"
-        if day is not None and int(day) > monthrange(int(year), int(month))[1]:
+        try:
+            date(int(year), int(month or 1), int(day or 1))
+        except ValueError:
             return "the month does not have this day"
         return None
 
