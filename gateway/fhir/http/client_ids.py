@@ -27,7 +27,7 @@ from gateway.fhir.model.identity import (
     to_record,
 )
 from gateway.fhir.model.outcome import Issue, problem, problem_for
-from gateway.fhir.model.references import references, relative
+from gateway.fhir.model.references import relative
 from gateway.fhir.model.rewriting import Target, Use, rewrite
 from gateway.fhir.model.search.problem import SearchProblem
 from gateway.fhir.model.search.query import Query, parse_query
@@ -200,7 +200,7 @@ def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entr
                 text, place = "another entry has the same target", entry.request_expression("url")
                 raise problem(400, "bundle.repeated_target", text, place, code="duplicate")
             seen.add((request.type, request.own_id, request.rest))
-        resolved.append(replace(entry, request=request))
+        resolved.append(entry if request is entry.request else replace(entry, request=request))
     return resolved
 
 
@@ -228,7 +228,7 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
     def resolved(entry: Entry) -> Entry:
         if entry.resource is None or _is_from_elsewhere(entry, base):
             return entry
-        if not any(target(text, "reference", "") for _, text in references(entry.resource)):
+        if not any(target(text, "reference", "") for _, text in entry.references):
             return entry
         # Issues are ignored here, because the planner rewrites the resource again and reports them.
         return replace(entry, resource=rewrite(entry.resource, "", target)[0])

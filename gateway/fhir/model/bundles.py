@@ -4,15 +4,17 @@ A transaction's issues are all collected before anything is executed. In a batch
 its own issues.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from http import HTTPStatus
 from typing import Final, Literal, get_args
 
 from client.fhir_json import Value
 from gateway.fhir.model.identity import ID, etag, instant, to_etag
 from gateway.fhir.model.outcome import FhirProblem, Issue, IssueType, problem, problem_for
-from gateway.fhir.model.validation import validate, validate_envelope
+from gateway.fhir.model.references import references
+from gateway.fhir.model.validation import BundleScope, validate, validate_envelope
 
 ENTRIES_MAX: Final = 1_000
 URL_LENGTH_MAX: Final = 4_096
@@ -64,12 +66,12 @@ class Request:
     @property
     def is_read(self) -> bool:
         """Whether the request is read-only. This includes searches and operations sent by POST."""
-        last = self.path.rpartition("/")[2]
+        last = (self.rest or self.id or self.type).rpartition("/")[2]
         is_query = self.method == "POST" and (last == "_search" or last.startswith("$"))
         return is_query or self.method in _READING
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, repr=False)
 class Entry:
     """One entry of a bundle.
 
@@ -85,6 +87,11 @@ class Entry:
     problem: FhirProblem | None = None
     patch: Value = None
     bundle_meta: Value = None
+
+    @cached_property
+    def references(self) -> Sequence[tuple[str, str]]:
+        """The (FHIRPath, text) of each reference in the resource. The first use is blocking."""
+        return references(self.resource)
 
     @property
     def expression(self) -> str:
@@ -112,7 +119,7 @@ _HTTP_EXPRESSIONS: Final[Mapping[str, str]] = {
 }
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, repr=False)
 class SingleWrite(Entry):
     """A create, update or delete sent without a bundle. It is processed as a transaction with one
     entry, but error locations name HTTP headers and the resource instead of a bundle entry."""
@@ -183,8 +190,9 @@ def read_bundle(value: Resource) -> BundleRequest:
     names = {
         str(each["fullUrl"]) for each in entries if isinstance(each, dict) and "fullUrl" in each
     }
+    scope = BundleScope(names)
     read = tuple(
-        _entry(each, index, value.get("meta"), names) for index, each in enumerate(entries)
+        _entry(each, index, value.get("meta"), scope) for index, each in enumerate(entries)
     )
     if kind == "batch":
         return BundleRequest("batch", _without_repeats(read))
@@ -245,7 +253,7 @@ def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
         seen.add(each.full_url)
 
 
-def _entry(value: Value, index: int, bundle_meta: Value, names: Collection[str]) -> Entry:
+def _entry(value: Value, index: int, bundle_meta: Value, scope: BundleScope) -> Entry:
     assert isinstance(value, dict), "a validated bundle entry must be an object"
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
@@ -262,7 +270,7 @@ def _entry(value: Value, index: int, bundle_meta: Value, names: Collection[str])
             issues.append(read)
     status = 400
     if isinstance(resource, dict) and not (request and request.is_read):
-        wrong = validate(resource, names)
+        wrong = validate(resource, scope)
         if wrong is not None:
             status = 422 if not issues else 400
             issues += wrong.inside(f"{place}.resource").issues

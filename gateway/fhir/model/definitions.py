@@ -11,7 +11,7 @@ from client.fhir_json import Value
 from gateway.fhir.model import r4
 
 
-class Element(Struct, frozen=True):
+class Element(Struct, frozen=True, dict=True):
     """One JSON field in the definition of a FHIR type. `kind` is the FHIR type of its value.
 
     For a choice element such as value[x], `choice` is the base name (`value`). `targets` are the
@@ -26,10 +26,16 @@ class Element(Struct, frozen=True):
     choice: str | None = None
     targets: tuple[str, ...] = ()
 
-    @property
+    @cached_property
     def path(self) -> str:
         """The element's name in FHIRPath, which for a choice such as valueString is `value`."""
         return self.choice or self.name
+
+    @cached_property
+    def fields(self) -> frozenset[str]:
+        """The element's names in JSON. A primitive has a second one for its id and extensions, such
+        as `_birthDate`."""
+        return frozenset((self.name, f"_{self.name}") if self.primitive else (self.name,))
 
 
 class Definition(Struct, frozen=True, dict=True):
@@ -45,10 +51,22 @@ class Definition(Struct, frozen=True, dict=True):
         return {each.name: each for each in self.members}
 
     @cached_property
-    def counted(self) -> tuple[Element, ...]:
-        """The elements that validation checks for being present: the required ones, and the
-        alternatives of a choice such as value[x]. Most types have none."""
-        return tuple(each for each in self.members if each.required or each.choice is not None)
+    def fields(self) -> Mapping[str, Element]:
+        """The element for each name that the type allows in JSON."""
+        return {name: each for each in self.members for name in each.fields}
+
+    @cached_property
+    def required(self) -> tuple[Element, ...]:
+        return tuple(each for each in self.members if each.required)
+
+    @cached_property
+    def choices(self) -> Mapping[str, set[str]]:
+        """The JSON names of the alternatives of each choice element, such as value[x]."""
+        found: dict[str, set[str]] = {}
+        for each in self.members:
+            if each.choice is not None:
+                found.setdefault(each.choice, set()).update(each.fields)
+        return found
 
 
 def resource_definition(name: str) -> Definition | None:

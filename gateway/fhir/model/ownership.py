@@ -20,7 +20,6 @@ from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import (
     attachment_urls,
     conditional,
-    references,
     stated_type,
     type_of,
 )
@@ -282,6 +281,8 @@ class Ownership:
         """Looks inside each Bundle or Parameters that `resource` contains, and adds the known
         patients mentioned there to `evidence`, the clues to the resource's owner. Unresolvable
         references are ignored, because they may point within such a Bundle."""
+        if "contained" not in resource:
+            return
         direct = {id(each) for _, each in objects_at(resource, ("contained",))}
         for inner in (each for each in _contained(resource) if id(each) not in direct):
             found = [*map(_holder, self._people.described(inner, entry))]
@@ -295,7 +296,7 @@ class Ownership:
             evidence.binding += ((each, f"{entry.resource_expression}.contained") for each in found)
 
     def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
-        for path, text in references(resource):
+        for path, text in entry.references:
             found = self._locate(text, entry)
             if found.type in ADMINISTRATIVE_TYPES or text.startswith("#"):
                 continue
@@ -381,7 +382,7 @@ class Ownership:
         for index, entry in self._written.items():
             owner = self._owners.get(index)
             if isinstance(owner, NewPatient | KnownPatient):
-                literal = (text for _, text in references(entry.resource))
+                literal = (text for _, text in entry.references)
                 for text in (*literal, *attachment_urls(entry.resource)):
                     referrers[self._locate(text, entry).entry][self._person(owner)] = owner
         for index in wanting:
@@ -457,9 +458,12 @@ class Ownership:
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
             raise _matched_another(entry.resource_expression)
-        for path, text in references(entry.resource):
+        for path, text in entry.references:
+            is_conditional = conditional(text) is not None
+            if not is_conditional and not self._stored:
+                continue  # No search can have selected the target.
             found = self._locate(text, entry)
-            is_match = self._is_bare_match(found.entry) or conditional(text) is not None
+            is_match = is_conditional or self._is_bare_match(found.entry)
             owner = self._person(self._owner(found)) if is_match else None
             is_personal = found.type != "Patient" and found.type not in ADMINISTRATIVE_TYPES
             if is_personal and owner not in {person, None, OwnOrganization()}:

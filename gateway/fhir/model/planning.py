@@ -16,10 +16,11 @@ from typing import Final, Literal
 from client.bundle import objects_at
 from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.identity import to_owner
+from gateway.fhir.model.memo import ElementMemo
 from gateway.fhir.model.meta import without_server_elements
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.ownership import Owner, Ownership, People, Referent
-from gateway.fhir.model.references import Form, conditional, form_of, references, relative, type_of
+from gateway.fhir.model.references import Form, conditional, form_of, relative, type_of
 from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_suffix
 from gateway.fhir.model.search.query import Pairs, decode_pairs
 
@@ -153,6 +154,7 @@ class _Planning:
     actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
     targets: dict[str, Target] = field(default_factory=dict)
     """The `Type/id` that replaces references to each bundle entry, by the entry's fullUrl."""
+    unchanged: ElementMemo[None] = field(default_factory=ElementMemo)
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -248,7 +250,7 @@ class _Planning:
         unmatched = {
             text: (condition, f"{entry.resource_expression}.{path}")
             for entry in self.entries
-            for path, text in references(entry.resource)
+            for path, text in entry.references
             if (condition := conditional(text))
             and deleted.issuperset(self.found[Lookup(*condition)])
         }
@@ -356,6 +358,7 @@ class _Planning:
             entry.resource,
             entry.resource_expression,
             lambda text, use, path: self.replace(text, use, path, entry),
+            self.unchanged,
         )
         self.issues += [each for each in issues if each.reason != _NO_MATCH]
         self.conflicts += [each for each in issues if each.reason == _NO_MATCH]
@@ -366,6 +369,7 @@ class _Planning:
         """Returns a replacement for the URL `text` at `path` in the bundle entry `source`, None to
         keep it, or an issue if it is invalid. `use` says whether it is a reference, URI or link."""
         if use != "reference":
+            # All entries share `unchanged`, so this must not depend on `source` or `path`.
             name = split_suffix(text)[0]
             named = self.names.entries.get(name)
             return by_table(self.targets, text) if named and named.full_url == name else None
@@ -406,7 +410,7 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
         yield Lookup(request.type, request.if_none_exist)
     if request.query is not None:
         yield Lookup(request.type, request.query)
-    for _, reference in references(entry.resource):
+    for _, reference in entry.references:
         condition = conditional(reference)
         if condition is not None:
             yield Lookup(*condition)
@@ -418,7 +422,7 @@ def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
         yield reference
         return
     bare = split_suffix(reference)[0].partition("/_history/")[0]
-    if form_of(bare) is not Form.RELATIVE:
+    if relative(bare) is None:
         yield bare
         return
     if source.full_url is not None and source.full_url.startswith(("http://", "https://")):

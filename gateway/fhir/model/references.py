@@ -72,32 +72,33 @@ def stated_type(reference: dict[str, Value]) -> str | None:
 def relative(reference: str, base: str = "") -> tuple[str, str, str | None] | None:
     """Returns (type, id, version) for a reference to this server, or None. An absolute reference
     under `base`, this server's URL, counts as relative."""
-    if base and reference.startswith(base.rstrip("/") + "/"):
-        reference = reference[len(base.rstrip("/")) + 1 :]
+    if base:
+        reference = reference.removeprefix(base.rstrip("/") + "/")
     parts = _RELATIVE.match(reference)
-    return None if parts is None else (parts.group(1), parts.group(2), parts.group(3))
+    return None if parts is None else (parts[1], parts[2], parts[3])
 
 
 def conditional(reference: str) -> tuple[str, str] | None:
     """Returns (type, query) for a conditional reference, or None."""
-    parts = _CONDITIONAL.match(reference)
+    parts = _CONDITIONAL.match(reference) if "?" in reference else None
     return None if parts is None else (parts.group(1), parts.group(2))
 
 
-def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yields (FHIRPath, text) for every `reference` string in `value`, whose own FHIRPath is
+def references(value: Value, path: str = "") -> list[tuple[str, str]]:
+    """Returns (FHIRPath, text) for every `reference` string in `value`, whose own FHIRPath is
     `path`. Skips Bundle resources, because their references resolve only within them."""
-    if isinstance(value, list):
+    found = []
+    if type(value) is list:
         for index, item in enumerate(value):
-            yield from references(item, f"{path}[{index}]")
-    elif isinstance(value, dict) and value.get("resourceType") != "Bundle":
+            found += references(item, f"{path}[{index}]")
+    elif type(value) is dict and value.get("resourceType") != "Bundle":
         prefix = f"{path}." if path else ""
         for name, member in value.items():
-            # Most members are strings, and a write walks each resource several times.
-            if not isinstance(member, str):
-                yield from references(member, prefix + name)
+            if type(member) is not str:
+                found += references(member, prefix + name)
             elif name == "reference":
-                yield prefix + name, member
+                found.append((prefix + name, member))
+    return found
 
 
 def attachment_urls(value: Value) -> Iterator[str]:
@@ -106,4 +107,5 @@ def attachment_urls(value: Value) -> Iterator[str]:
         yield url
     if isinstance(value, dict | list):
         for each in value.values() if isinstance(value, dict) else value:
-            yield from attachment_urls(each)
+            if type(each) is not str:
+                yield from attachment_urls(each)

@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from client.fhir_json import Value
+from client.fhir_json import Value, compact
 from gateway.fhir.model.definitions import Definition, Element, resource_definition, type_definition
+from gateway.fhir.model.memo import ElementMemo
 from gateway.fhir.model.outcome import Issue
 
 Resource = dict[str, Value]
@@ -21,6 +22,8 @@ Use = Literal["reference", "uri", "link"]
 """Where a rewritable URL occurs: in Reference.reference, a URI element, or a narrative link."""
 
 _URIS: Final = frozenset({"uri", "url", "oid", "uuid", "canonical"})
+_LINKING: Final = _URIS | {"xhtml"}
+"""The primitive types that can have a URL to rewrite."""
 _SUFFIX: Final = re.compile(r"[#|]")
 _LINK: Final = re.compile(
     r"""(<(?:a\b[^<>]*?\bhref|img\b[^<>]*?\bsrc)\s*=\s*)(["'])([^"'<>]*)\2""", re.IGNORECASE
@@ -44,23 +47,40 @@ replacement, an issue, or None to keep the URL."""
 @dataclass(slots=True)
 class _Rewriting:
     replace: Replace
+    unchanged: ElementMemo[None]
     issues: list[Issue] = field(default_factory=list)
 
     def object(self, value: Value, definition: Definition, path: str) -> Value:
         # References in a document Bundle resolve only within it, so they stay as they are.
         if not isinstance(value, dict) or definition.name == "Bundle":
             return value
-        members = {
-            name: self.member(name, member, definition, path) for name, member in value.items()
-        }
-        same = all(members[name] is member for name, member in value.items())
-        return value if same else members
+        changed = {}
+        for name, member in value.items():
+            element = definition.fields.get(name)
+            if element is None or (type(member) is str and element.kind not in _LINKING):
+                continue
+            if definition.is_resource:
+                new = self.once(name, member, definition, path)
+            else:
+                new = self.member(name, member, element, path)
+            if new is not member:
+                changed[name] = new
+        return value | changed if changed else value
 
-    def member(self, name: str, member: Value, definition: Definition, path: str) -> Value:
-        extends = name.startswith("_")
-        element = definition.elements.get(name[1:] if extends else name)
-        if element is None:
+    def once(self, name: str, member: Value, definition: Definition, path: str) -> Value:
+        """Rewrites the field `name` of a resource, unless it is known to need no change."""
+        raw = compact(member)
+        key = (definition.name, name, raw)
+        if key in self.unchanged:
             return member
+        new = self.member(name, member, definition.fields[name], path)
+        # `replace` must see every reference: it records them, and resolves them by their entry.
+        if new is member and b'"reference"' not in raw:
+            self.unchanged.remember(key, None)
+        return new
+
+    def member(self, name: str, member: Value, element: Element, path: str) -> Value:
+        extends = name != element.name
         here = f"{path}.{element.path}"
         if not isinstance(member, list):
             return self.one(member, element, here, extends=extends)
@@ -68,7 +88,7 @@ class _Rewriting:
             self.one(each, element, f"{here}[{index}]", extends=extends)
             for index, each in enumerate(member)
         ]
-        return member if all(a is b for a, b in zip(items, member, strict=True)) else items
+        return member if items == member else items
 
     def one(self, member: Value, element: Element, path: str, *, extends: bool) -> Value:
         if extends:
@@ -127,12 +147,18 @@ class _Rewriting:
         return result.text if isinstance(result, Target) else text
 
 
-def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, list[Issue]]:
+def rewrite(
+    resource: Resource, path: str, replace: Replace, unchanged: ElementMemo[None] | None = None
+) -> tuple[Resource, list[Issue]]:
     """Returns `resource` with each reference, URI and link passed through `replace`, and any
-    issues. The original is not modified. `path` is its FHIRPath, for error locations."""
+    issues. The original is not modified. `path` is its FHIRPath, for error locations.
+
+    `unchanged` remembers the elements that need no change. Calls may share it if their `replace`
+    functions treat URIs and links alike, and by their text alone. References are never skipped.
+    """
     definition = resource_definition(str(resource.get("resourceType")))
     assert definition is not None, "a validated resource must have a known type"
-    work = _Rewriting(replace)
+    work = _Rewriting(replace, ElementMemo() if unchanged is None else unchanged)
     value = work.object(resource, definition, path)
     assert isinstance(value, dict)
     return value, work.issues

@@ -7,13 +7,15 @@ typical resource takes 0.2 ms and a large Claim resource 2 ms, so callers run it
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage
-from client.fhir_json import Value, below, parse
+from client.fhir_json import Value, below, compact, parse
 from gateway.fhir.model.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.model.invariants import has_invariants, unused_contained, violations
+from gateway.fhir.model.memo import ElementMemo
 from gateway.fhir.model.outcome import (
     ISSUES_MAX,
     FhirProblem,
@@ -110,13 +112,23 @@ def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
     return value
 
 
-def validate(resource: Resource, names: Collection[str] = ()) -> FhirProblem | None:
-    """Returns an error (422) that lists the issues found, or None if `resource` is valid. `names`
-    are the fullUrls of its bundle, which are valid references whatever their form."""
+@dataclass(frozen=True, slots=True, repr=False)
+class BundleScope:
+    """What the resources of one bundle or HL7 v2 message share while they are validated."""
+
+    names: Collection[str] = ()
+    """The bundle's fullUrls, which are valid references whatever their form."""
+    valid: ElementMemo[int] = field(default_factory=ElementMemo)
+    """The number of JSON values inside each element that has been found valid."""
+
+
+def validate(resource: Resource, scope: BundleScope | None = None) -> FhirProblem | None:
+    """Returns an error (422) that lists the issues found, or None if `resource` is valid. An
+    element that repeats among resources with the same `scope` is validated only once."""
     wrong = wrong_type(resource, None)
     if wrong is not None:
         return FhirProblem(422, wrong)
-    walk = _Walk(names)
+    walk = _Walk(scope or BundleScope())
     name = str(resource["resourceType"])
     definition = resource_definition(name)
     assert definition is not None
@@ -135,7 +147,7 @@ def validate_envelope(bundle: Resource) -> tuple[Issue, ...]:
             else each
             for each in entries
         ]
-    walk = _Walk()
+    walk = _Walk(BundleScope(), memo_depth=1)
     walk.resource(envelope, type_definition("Bundle"), "Bundle", 0)
     return tuple(walk.issues)
 
@@ -163,9 +175,12 @@ class _LimitReached(Exception):  # noqa: N818 - internal control flow
 
 
 class _Walk:
-    def __init__(self, names: Collection[str] = ()) -> None:
+    def __init__(self, scope: BundleScope, memo_depth: int = 0) -> None:
+        """Prepares to validate one resource. Only the elements of objects at `memo_depth` are
+        remembered in `scope`, because an equal element further down could be nested too deeply."""
         self.issues: list[Issue] = []
-        self._names = names
+        self._scope = scope
+        self._memo_depth = memo_depth
         self._elements = 0
         self._contained: frozenset[str] = frozenset()
 
@@ -194,18 +209,18 @@ class _Walk:
         before = len(self.issues)
         for name, member in value.items():
             self._member(name, member, value, definition, path, depth)
-        if definition.counted:
+        if definition.required or definition.choices:
             self._cardinality(value, definition, path)
         if "class" in value:
             self._codings(value, definition, path)
-        if (definition.is_resource or has_invariants(definition.name)) and _UNREAD.isdisjoint(
-            each.reason for each in self.issues[before:]
-        ):
+        if self.issues and any(each.reason in _UNREAD for each in self.issues[before:]):
+            return
+        if definition.is_resource or has_invariants(definition.name):
             self._invariants(value, definition, path)
 
     def _invariants(self, value: Resource, definition: Definition, path: str) -> None:
         found = list(violations(definition.name, value, path))
-        if definition.is_resource:
+        if definition.is_resource and "contained" in value:
             found += unused_contained(value, path)
         for issue in found:
             self._report(issue.code, issue.reason, issue.text, issue.expression[0])
@@ -222,23 +237,43 @@ class _Walk:
         self._count(path)
         if name == "resourceType" and definition.is_resource:
             return
-        extends = name.startswith("_")
-        element = definition.elements.get(name[1:] if extends else name)
-        if element is None or (extends and not element.primitive):
+        element = definition.fields.get(name)
+        if element is None:
             self._report("structure", "fhir.unknown_element", "unknown element", below(path, name))
             return
         here = f"{path}.{element.path}"
-        if extends:
+        if name != element.name:
             self._extended(member, owner, element, here, depth)
+        elif depth == self._memo_depth and not element.primitive:
+            self._once(member, element, definition, here, depth)
         elif element.many:
-            self._list(member, owner, element, definition, here, depth)
+            extensions = owner.get(f"_{name}") if element.primitive else None
+            self._list(member, extensions, element, definition, here, depth)
         else:
             self._one(member, element, definition, here, depth)
+
+    def _once(
+        self, member: Value, element: Element, definition: Definition, path: str, depth: int
+    ) -> None:
+        """Validates `member`, the value of a complex `element`, unless it is known to be valid."""
+        raw, before = compact(member), self._elements
+        key = (definition.name, element.name, raw)
+        count = self._scope.valid.get(key)
+        if count is not None and before + count <= ELEMENTS_MAX:
+            self._elements += count
+            return
+        if element.many:
+            self._list(member, None, element, definition, path, depth)
+        else:
+            self._one(member, element, definition, path, depth)
+        # A reference such as `#1` is valid only in a resource that contains its target.
+        if not self.issues and b'"#' not in raw:
+            self._scope.valid.remember(key, self._elements - before)
 
     def _list(
         self,
         member: Value,
-        owner: Resource,
+        extensions: Value,
         element: Element,
         definition: Definition,
         path: str,
@@ -250,11 +285,10 @@ class _Walk:
         if not member:
             self._report("structure", "fhir.empty", "empty arrays are not allowed", path)
             return
-        siblings = owner.get(f"_{element.name}") if element.primitive else None
         for index, item in enumerate(member):
             here = f"{path}[{index}]"
             self._count(here)
-            if item is None and _has_extension(siblings, index):
+            if item is None and _has_extension(extensions, index):
                 continue
             self._one(item, element, definition, here, depth)
 
@@ -273,7 +307,7 @@ class _Walk:
                 self._reference(member, element, path)
             elif binding := CODINGS.get((definition.name, element.name)):
                 self._concept(member, binding, path)
-            if isinstance(member, dict) and len(member) == 1 and "id" in member:
+            if isinstance(member, dict) and "id" in member and len(member) == 1:
                 self._report("invariant", "fhir.ele-1", "an element needs more than an id", path)
 
     def _inner(self, member: Value, path: str, depth: int, *, is_contained: bool) -> None:
@@ -347,7 +381,7 @@ class _Walk:
             return
         form = form_of(target)
         here = f"{path}.reference"
-        if form is Form.WRONG and target not in self._names:
+        if form is Form.WRONG and target not in self._scope.names:
             self._report(
                 "value",
                 "fhir.wrong_reference",
@@ -368,25 +402,21 @@ class _Walk:
             )
 
     def _cardinality(self, value: Resource, definition: Definition, path: str) -> None:
-        chosen: dict[str, int] = {}
-        for element in definition.counted:
-            present = element.name in value
-            if element.primitive and not present:
-                present = f"_{element.name}" in value
-            if element.required and not present:
+        for element in definition.required:
+            if element.fields.isdisjoint(value):
                 self._report("required", "fhir.missing", "missing", f"{path}.{element.path}")
-            if element.choice is not None and present:
-                chosen[element.choice] = chosen.get(element.choice, 0) + 1
-        for choice, count in chosen.items():
-            if count > 1:
+        for choice, names in definition.choices.items():
+            given = names.intersection(value)
+            if len(given) > 1 and len({each.removeprefix("_") for each in given}) > 1:
                 self._report(
                     "structure",
                     "fhir.several_choices",
                     "a choice element can have only one type",
                     f"{path}.{choice}",
                 )
-        for choice in sorted(definition.required_choices - chosen.keys()):
-            self._report("required", "fhir.missing", "missing", f"{path}.{choice}")
+        for choice in sorted(definition.required_choices):
+            if definition.choices[choice].isdisjoint(value):
+                self._report("required", "fhir.missing", "missing", f"{path}.{choice}")
 
     def _codings(self, value: Resource, definition: Definition, path: str) -> None:
         binding = SYSTEMS.get((definition.name, "class"))
@@ -435,9 +465,11 @@ def _is_one_of(coding: Resource, codes: frozenset[str]) -> bool:
     return isinstance(code, str) and code in codes
 
 
-def _has_extension(siblings: Value, index: int) -> bool:
+def _has_extension(extensions: Value, index: int) -> bool:
     return (
-        isinstance(siblings, list) and index < len(siblings) and isinstance(siblings[index], dict)
+        isinstance(extensions, list)
+        and index < len(extensions)
+        and isinstance(extensions[index], dict)
     )
 
 

@@ -545,7 +545,7 @@ def test_a_flood_of_delimiters_takes_bounded_memory(flood: bytes) -> None:
 
 def test_repeating_a_key_does_not_repeat_the_validation(monkeypatch: pytest.MonkeyPatch) -> None:
     validated: list[object] = []
-    monkeypatch.setattr("gateway.hl7v2.builder.validate", validated.append)
+    monkeypatch.setattr("gateway.hl7v2.builder.validate", lambda it, _: validated.append(it))
     converted(frame("ADT^A31", *["AL1|1||P||Rash"] * 50))
     assert len(validated) == 2
 
