@@ -302,7 +302,7 @@ def _envelope_issues(entry: Resource, place: str) -> Iterator[Issue]:
 
 
 def _request(value: Resource, place: str) -> Request | Issue:
-    method, url = value["method"], value["url"]
+    method, url = value.get("method"), value.get("url")
     if not isinstance(method, str) or not isinstance(url, str):
         return _issue("required", "bundle.no_request", "method and url are required", place)
     path, mark, query = url.partition("?")

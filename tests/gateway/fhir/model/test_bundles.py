@@ -399,3 +399,11 @@ def _refused(whole: dict[str, Value], choice: Random) -> FhirProblem | None:
     except FhirProblem as error:
         return error
     return None
+
+
+@pytest.mark.parametrize("name", ["method", "url"])
+def test_a_request_needs_values_for_its_method_and_url(name: str) -> None:
+    entry = post(patient(), **{f"_{name}": {"id": "a"}})
+    del entry["request"][name]
+    error = caught_problem(lambda: bundle(entry))
+    assert faults(error) == [("bundle.no_request", "Bundle.entry[0].request")]
