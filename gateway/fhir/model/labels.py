@@ -23,7 +23,7 @@ def is_labeled(value: Value, more: Collection[str]) -> bool:
     resource. `more` lists additional restricting labels, as `system|code`."""
     raw = compact(value)
     if b'"security' not in raw and b'"confidentiality"' not in raw:
-        return False  # None of the fields that `_labels` reads occurs, so spare it the walk.
+        return False  # `_labels` reads only these fields, and takes much longer to find none.
     return any(
         f"{system}|{code}" in more
         or any(name.fullmatch(system) and code not in it.split() for name, it in _HARMLESS.items())
