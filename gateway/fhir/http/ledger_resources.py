@@ -57,7 +57,7 @@ from gateway.fhir.model.search.criteria import (
     Has,
     ReferenceOperand,
 )
-from gateway.fhir.model.search.extract import extract
+from gateway.fhir.model.search.extract import Extractor
 from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
@@ -573,7 +573,7 @@ def _page(
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
-    listings = []
+    listings, extractor = [], Extractor()
     for each in candidates:
         built = _ledger_resource(each.resource)
         listings.append(
@@ -583,7 +583,7 @@ def _page(
                 _NO_OWNER,
                 _NO_OWNER,
                 built.updated_ms,
-                extract(each.resource),
+                extractor.entry(each.resource),
                 str(each.resource["id"]),
             )
         )

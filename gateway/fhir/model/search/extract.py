@@ -4,14 +4,15 @@ Any JSON object with a resource type is accepted. Malformed elements are skipped
 so that records written by other tools are indexed as far as possible.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from itertools import islice
 from typing import Final, TypeVar
 
-from client.fhir_json import Number, Value
+from client.fhir_json import Number, Value, compact
 from gateway.fhir.model.identity import to_record
 from gateway.fhir.model.r4 import R4, Pair, Path
 from gateway.fhir.model.references import attachment_urls, references, relative
@@ -43,11 +44,15 @@ from gateway.fhir.model.supported import TRAILS
 
 _T = TypeVar("_T")
 _Code = tuple[str | None, str]
+_Names = tuple[str, ...]
 
 VALUES_MAX: Final = 256
 """The maximum number of values of one data type that are indexed per search parameter of a
 resource. The rest are dropped."""
 CODE_CHARACTERS_MAX: Final = 512
+REMEMBERED_MAX: Final = 1_024
+"""The maximum number of results of one kind that are kept for reuse while a batch is indexed."""
+_REMEMBERED_BYTES_MAX: Final = 1_024
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
@@ -59,17 +64,65 @@ Binary can be found and restricted when that record is."""
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
-    """Returns the index entry of `resource`, truncated to fit the size limit. Dates without a time
-    are interpreted in `zone`."""
-    for values_max in _VALUES_CUT:
-        entry = _Extraction(values_max, zone).of(resource)
-        if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
-            return entry
-    raise AssertionError("unreachable: an index entry without values must fit")
+    """Returns the index entry of a single resource. Use an `Extractor` for a batch."""
+    return Extractor(zone).entry(resource)
+
+
+def identifier_token(resource_type: str, system: str, value: str) -> Token | None:
+    """Returns a resource's identifier as the index has it, or None if it cannot be indexed."""
+    parameter = parameters_of(resource_type).get("identifier")
+    identifier: Value = {"system": system, "value": value}
+    return next(_tokens(parameter, {}, (identifier,)), None) if parameter else None
+
+
+class Extractor:
+    """Builds the index entries of one batch, reading an element only once if it repeats. It holds
+    plaintext, so it must not outlive the batch. Dates without a time are interpreted in `zone`."""
+
+    def __init__(self, zone: tzinfo = UTC) -> None:
+        self._zone = zone
+        self._grouped = lru_cache(REMEMBERED_MAX)(_grouped)
+        self._parts: dict[tuple[str, _Names, bytes, int], _Extraction] = {}
+
+    def entry(self, resource: dict[str, Value]) -> Entry:
+        """Returns the index entry of `resource`, truncated to fit the size limit."""
+        resource_type = _text(resource.get("resourceType"))[:_NAME_CHARACTERS_MAX]
+        known_type = resource_type if resource_type in R4.resources else ""
+        groups = self._grouped(known_type, frozenset(resource.keys() & _readers(known_type)))
+        for values_max in _VALUES_CUT:
+            whole = _Extraction(values_max, self._zone)
+            whole.merge(
+                self._part(known_type, names, {each: resource[each] for each in fields}, values_max)
+                for fields, names in groups.items()
+            )
+            whole.take_special(known_type, resource)
+            entry = whole.entry(resource_type, resource)
+            if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
+                return entry
+        raise AssertionError("unreachable: an index entry without values must fit")
+
+    def _part(
+        self, resource_type: str, names: _Names, elements: dict[str, Value], values_max: int
+    ) -> "_Extraction":
+        """Returns the values that the search parameters `names` have in `elements`."""
+        written = compact(elements)
+        # Every argument is in the key, because equal JSON can mean something else in another place.
+        key = resource_type, names, written, values_max
+        if key in self._parts:
+            return self._parts[key]
+        part = _Extraction(values_max, self._zone)
+        part.take(map(parameters_of(resource_type).__getitem__, names), elements)
+        if len(written) <= _REMEMBERED_BYTES_MAX:
+            if len(self._parts) == REMEMBERED_MAX:
+                self._parts.clear()
+            self._parts[key] = part
+        return part
 
 
 @dataclass(slots=True)
 class _Extraction:
+    """The values that have been collected for some or all of a resource's search parameters."""
+
     values_max: int
     zone: tzinfo
     tokens: dict[str, tuple[Token, ...]] = field(default_factory=dict)
@@ -82,22 +135,37 @@ class _Extraction:
     bare: list[str] = field(default_factory=list)
     cut: list[str] = field(default_factory=list)
 
-    def of(self, resource: dict[str, Value]) -> Entry:
-        resource_type = _text(resource.get("resourceType"))[:_NAME_CHARACTERS_MAX]
-        own_id = _text(resource.get("id"))
-        known_type = resource_type if resource_type in R4.resources else ""
-        for parameter, members in _searched(known_type):
-            if members and members.isdisjoint(resource):
-                continue
-            if not self._take(parameter, resource) and _present(parameter, resource):
+    def take(self, parameters: Iterable[Parameter], elements: dict[str, Value]) -> None:
+        """Collects the values that `parameters` have in some of a resource's top-level elements."""
+        for parameter in parameters:
+            if not self._take(parameter, elements) and _present(parameter, elements):
                 self.bare.append(parameter.name)
+
+    def merge(self, parts: Iterable["_Extraction"]) -> None:
+        """Copies the values of `parts`, which must have no search parameter in common."""
+        for part in parts:
+            self.tokens |= part.tokens
+            self.texts |= part.texts
+            self.dates |= part.dates
+            self.strings |= part.strings
+            self.references |= part.references
+            self.identifiers |= part.identifiers
+            self.quantities |= part.quantities
+            self.bare += part.bare
+            self.cut += part.cut
+
+    def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
+        """Collects a Binary's security context, and the values of composite parameters."""
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
             )
-        for pair in _pairs(known_type):
+        for pair in _pairs(resource_type):
             if pair.within in resource:
-                self._take_pairs(pair, parameters_of(known_type), resource)
+                self._take_pairs(pair, parameters_of(resource_type), resource)
+
+    def entry(self, resource_type: str, resource: dict[str, Value]) -> Entry:
+        own_id = _text(resource.get("id"))
         return Entry(
             TABLE_EDITION,
             resource_type,
@@ -109,8 +177,8 @@ class _Extraction:
             dict(sorted(self.references.items())),
             self.identifiers,
             dict(sorted(self.quantities.items())),
-            tuple(self.bare),
-            tuple(self.cut),
+            tuple(sorted(self.bare)),
+            tuple(sorted(self.cut)),
             referenced_records(resource)[: self.values_max],
         )
 
@@ -200,24 +268,34 @@ def _pairs(resource_type: str) -> tuple[Pair, ...]:
 
 
 @cache
-def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """Returns a type's search parameters, each with the top-level fields that hold its values. The
-    set is empty for one that tests whether an element exists, because it is indexed either way."""
-    return tuple(
-        (
-            each,
-            frozenset()
-            if any(path.presence for path in each.paths)
-            else frozenset(path.elements[0] for path in each.paths),
-        )
-        for _, each in sorted(parameters_of(resource_type).items())
-        if each.paths
-    )
+def _readers(resource_type: str) -> Mapping[str, list[str]]:
+    """Maps top-level fields of a resource type to the search parameters that read them."""
+    readers: defaultdict[str, list[str]] = defaultdict(list)
+    for name, parameter in parameters_of(resource_type).items():
+        fields = {path.elements[0] for path in parameter.paths}
+        if any(path.presence for path in parameter.paths):
+            # An absent element is indexed as false, so add a field that every resource has.
+            fields.add("resourceType")
+        for each in fields:
+            readers[each].append(name)
+    return dict(readers)
+
+
+def _grouped(resource_type: str, fields: frozenset[str]) -> Mapping[_Names, _Names]:
+    """Groups search parameters by which of `fields` they read. Returns {fields: parameters}."""
+    read: defaultdict[str, _Names] = defaultdict(tuple)
+    for each in sorted(fields):
+        for name in _readers(resource_type)[each]:
+            read[name] += (each,)
+    groups: defaultdict[_Names, _Names] = defaultdict(tuple)
+    for name, its_fields in read.items():
+        groups[its_fields] += (name,)
+    return groups
 
 
 def _values(parameter: Parameter, resource: dict[str, Value]) -> Iterator[Value]:
     for path in parameter.paths:
-        if not path.presence:
+        if not path.presence and path.elements[0] in resource:
             yield from _at(path, resource)
 
 
@@ -376,7 +454,7 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
     for value in map(_as_quantity, values):
         if not isinstance(value, dict):
             continue
-        low, high = _decimal(value.get("value")), _decimal(value.get("value"))
+        low = high = _decimal(value.get("value"))
         match value.get("comparator"):
             case "<" | "<=":
                 low = ""
@@ -389,8 +467,8 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
             low, high = (_decimal(_member(value.get(each), "value")) for each in ("low", "high"))
             unit = value.get("low") or value.get("high")
         if low or high:
-            names = (_text(_member(unit, each)) for each in ("system", "code", "unit"))
-            system, code, name = (each[:CODE_CHARACTERS_MAX] for each in names)
+            names = ("system", "code", "unit")
+            system, code, name = [_text(_member(unit, it))[:CODE_CHARACTERS_MAX] for it in names]
             yield low, high, system, code, name
 
 
@@ -415,10 +493,13 @@ def referenced_records(resource: Value) -> tuple[str, ...]:
     """Returns the distinct ids of the records that `resource` refers to in any element."""
     if _text(_member(resource, "resourceType")) in TRAILS:
         return ()
-    # A record id is unique, so it identifies an attached Binary under any base URL.
-    files = (url[url.rindex("Binary/") :] for url in attachment_urls(resource) if "Binary/" in url)
-    found = map(relative, (*(text for _, text in references(resource)), *files))
-    return tuple(dict.fromkeys(each[1] for each in found if each and to_record(each[1])))
+    texts = [text for _, text in references(resource)]
+    # Few resources mention a Binary, and serializing one is much faster than walking it.
+    if b"Binary/" in compact(resource):
+        # A record id is unique, so it identifies an attached Binary under any base URL.
+        urls = attachment_urls(resource)
+        texts += [url[url.rindex("Binary/") :] for url in urls if "Binary/" in url]
+    return tuple(filter(to_record, {each[1]: None for each in map(relative, texts) if each}))
 
 
 def _references(parameter: Parameter, values: tuple[Value, ...]) -> Iterator[Reference]:

@@ -60,7 +60,7 @@ def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
     match = _DATE.match(text)
     if match is None or "00" in match.group(2, 3):
         return None
-    year, month, day = (int(each) if each else 0 for each in match.group(1, 2, 3))
+    year, month, day = map(int, match.groups("0")[:3])
     try:
         first = date(year, month or 1, day or 1).toordinal() - _EPOCH_DAYS
     except ValueError:
@@ -99,7 +99,7 @@ def _days(year: int, month: int, day: int) -> int:
 
 
 def _time_range(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | None:
-    hour, minute, second = (int(each) if each else 0 for each in match.group(4, 5, 6))
+    hour, minute, second = map(int, match.groups("0")[3:6])
     if hour > 23 or minute > 59 or second > 60:
         return None
     width = 60_000 if match.group(6) is None else 1_000
