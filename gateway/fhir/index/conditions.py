@@ -6,10 +6,11 @@ same as if hidden resources had never been indexed.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import NamedTuple, TypeVar
 
+from gateway.fhir.index.overlaps import BASES
 from gateway.fhir.index.statements import PARTS_OF_TABLE, Statements, all_of, any_of, exists, one_of
 from gateway.fhir.index.tables import (
     LAST_CHARACTER,
@@ -47,21 +48,24 @@ class Source(NamedTuple):
 
     `select` yields the row id of each match that the reader may see, possibly more than once.
     `ordered` tells whether the ids are sorted. `probe` is a cheaper query to estimate their number.
+    If the matches are in several lists, `parts` has those, and only each of them is sorted. No
+    resource is in two parts.
     """
 
     select: str
     probe: str
     ordered: bool = False
+    parts: tuple["Source", ...] = ()
 
 
 class _Lookup(NamedTuple):
     """A search filter translated to SQL: a row of `table` matches if any of the `alternatives` is
-    true for it. `param`, if set, restricts the rows to one search parameter. `listed` is true if an
-    index can list the matches, and `ordered` if it lists them by row id."""
+    true for it. `params`, if any, restrict the rows to those search parameters. `listed` is true if
+    an index can list the matches, and `ordered` if it lists them by row id."""
 
     table: str
     alternatives: list[str]
-    param: int | None = None
+    params: Sequence[int] = ()
     listed: bool = True
     ordered: bool = False
 
@@ -101,7 +105,7 @@ class Conditions:
                 )
 
     def _leads_to(self, resource_type: str, chain: Chain, number: str) -> str:
-        sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
+        sql, link = self._sql, self._keys.link(resource_type, chain.parameter.name)
         refers, target = sql.alias(), sql.alias()
         fits = any_of(
             f"{target}.type = {sql.bind(kind)} AND {self.condition_for(kind, rest, f'{target}.id')}"
@@ -109,16 +113,15 @@ class Conditions:
         )
         return exists(
             f"refers {refers}" + sql.join("names", target, f"{target}.key = {refers}.key"),
-            f"{refers}.id = {number} AND {refers}.param + 0 = {param}"
-            f" AND {sql.permits(target)} AND {fits}",
+            f"{refers}.id = {number} AND {link.check(refers)} AND {sql.permits(target)} AND {fits}",
         )
 
     def _is_referred_to(self, has: Has, number: str) -> str:
-        sql, param = self._sql, self._keys.parameter(has.type, has.parameter.name)
+        sql, link = self._sql, self._keys.link(has.type, has.parameter.name)
         name, refers = sql.alias(), sql.alias()
         return exists(
             f"names {name}"
-            + sql.join("refers", refers, f"{refers}.param = {param} AND {refers}.key = {name}.key"),
+            + sql.join("refers", refers, f"{link.seek(refers)} AND {refers}.key = {name}.key"),
             f"{name}.id = {number} AND {sql.permits(refers)}"
             f" AND {self.condition_for(has.type, has.criterion, f'{refers}.id')}",
         )
@@ -130,8 +133,8 @@ class Conditions:
             return any_of(_updated(each, number) for each in operands)
         lookup = self._lookup(resource_type, wanted)
         alternatives = lookup.alternatives
-        if lookup.param is not None:
-            alternatives = [f"v.param + 0 = {lookup.param} AND {any_of(alternatives)}"]
+        if lookup.params:
+            alternatives = [f"{one_of('v.param + 0', lookup.params)} AND {any_of(alternatives)}"]
         self._sql.spend(PARTS_OF_TABLE * len(alternatives))
         fits = any_of(
             exists(f"{lookup.table} v", f"v.id = {number} AND {each}") for each in alternatives
@@ -151,7 +154,9 @@ class Conditions:
                 lookup = self._lookup(resource_type, criterion)
                 if not lookup.listed:
                     return None
-                param = "" if lookup.param is None else f"v.param = {lookup.param} AND "
+                if lookup.ordered and (resource_type, criterion.parameter.name) in BASES:
+                    return self._with_base(resource_type, criterion)
+                param = f"{one_of('v.param', lookup.params)} AND " if lookup.params else ""
                 sources = [
                     self._list(lookup.table, f"{param}({each})", ordered=lookup.ordered)
                     for each in lookup.alternatives
@@ -171,15 +176,28 @@ class Conditions:
         select = f"SELECT v.id FROM {table} v WHERE {condition}"
         return Source(f"{select} AND {self._sql.permits('v')}", select, ordered)
 
+    def _with_base(self, resource_type: str, wanted: Filter) -> Source:
+        """Lists the matches for one code of a search parameter that extends another. The two lists
+        stay separate, because a database would sort all their rows to return one page."""
+        name = wanted.parameter.name
+        (in_base,) = self._terms(resource_type, [BASES[resource_type, name]], wanted)
+        (in_rest,) = self._terms(resource_type, [name], wanted)
+        is_listed = exists("terms base", f"base.id = v.id AND {in_base}")
+        parts = (
+            self._list("terms", in_base, ordered=True),
+            self._list("terms", f"{in_rest} AND NOT {is_listed}", ordered=True),
+        )
+        return _union(parts)._replace(ordered=True, parts=parts)
+
     def _referrers(self, resource_type: str, chain: Chain) -> Source | None:
         targets = [self.source(*each) for each in chain.branches]
         if None in targets:
             return None
-        sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
+        sql, link = self._sql, self._keys.link(resource_type, chain.parameter.name)
         select = (
             f"SELECT f.id FROM ({_union(filter(None, targets)).select}) target"
             + sql.join("names", "n", "n.id = target.id")
-            + sql.join("refers", "f", f"f.param = {param} AND f.key = n.key")
+            + sql.join("refers", "f", f"{link.seek('f')} AND f.key = n.key")
         )
         return Source(f"{select} WHERE {sql.permits('f')}", select)
 
@@ -187,10 +205,10 @@ class Conditions:
         referrers = self.source(has.type, has.criterion)
         if referrers is None:
             return None
-        sql, param = self._sql, self._keys.parameter(has.type, has.parameter.name)
+        sql, link = self._sql, self._keys.link(has.type, has.parameter.name)
         select = (
             f"SELECT n.id FROM ({referrers.select}) referrer"
-            + sql.join("refers", "f", f"f.id = referrer.id AND f.param + 0 = {param}")
+            + sql.join("refers", "f", f"f.id = referrer.id AND {link.check('f')}")
             + sql.join("names", "n", "n.key = f.key")
             + f" WHERE n.type = {sql.bind(resource_type)} AND {sql.permits('n')}"
         )
@@ -199,7 +217,9 @@ class Conditions:
     def _lookup(self, resource_type: str, wanted: Filter) -> _Lookup:  # noqa: PLR0911
         sql, kind, modifier = self._sql, wanted.parameter.kind, wanted.modifier
         sql.spend(len(wanted.operands) + 1)
-        param = self._keys.parameter(resource_type, wanted.parameter.name)
+        name = wanted.parameter.name
+        names = [name, base] if (base := BASES.get((resource_type, name))) else [name]
+        params = [self._keys.parameter(resource_type, each) for each in names]
         texts = _operands(wanted, TextOperand)
         if wanted.parameter is ID:
             return _Lookup("resource", [one_of("v.id", self._with_id(resource_type, wanted))])
@@ -207,43 +227,45 @@ class Conditions:
             needles = (sql.bind(storable(each.folded)) for each in texts)
             within = any_of(f"replace(v.value, {each}, '') <> v.value" for each in needles)
             if modifier == "text":
-                return _Lookup("displays", [within], param, listed=False)
-            return _Lookup("texts", [within], param)
+                return _Lookup("displays", [within], params, listed=False)
+            return _Lookup("texts", [within], params)
         if modifier == "below":
             below = [self._begins(each.written.rstrip("/") + "/") for each in texts]
             same = f"v.value {sql.among(storable(each.written) for each in texts)}"
-            return _Lookup("texts", [same, *below], param)
+            return _Lookup("texts", [same, *below], params)
         if kind == "string" and not modifier:
-            marks = ("", LATER_WORD) if is_name(resource_type, wanted.parameter.name) else ("",)
+            marks = ("", LATER_WORD) if is_name(resource_type, name) else ("",)
             begins = [self._begins(mark + each.folded) for each in texts for mark in marks]
-            return _Lookup("texts", begins, param)
+            return _Lookup("texts", begins, params)
         if kind == "date":
-            return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), param)
+            return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), params)
         if kind in {"number", "quantity"}:
             numbers = list(map(self._quantity, _operands(wanted, NumberOperand)))
-            return _Lookup("numbers", numbers, param, listed=False)
+            return _Lookup("numbers", numbers, params, listed=False)
         if kind == "reference" and not modifier:
             keys = self._reference_keys(wanted)
             self.references |= keys
-            named = f"v.param = {param} AND {one_of('v.key', keys)}"
+            named = f"{self._keys.link(resource_type, name).seek('v')} AND {one_of('v.key', keys)}"
             return _Lookup("refers", [named], ordered=len(keys) == 1)
         return _Lookup(
-            "terms", self._terms(resource_type, wanted), ordered=len(wanted.operands) == 1
+            "terms", self._terms(resource_type, names, wanted), ordered=len(wanted.operands) == 1
         )
 
-    def _terms(self, resource_type: str, wanted: Filter) -> list[str]:
-        keys, name = self._keys, wanted.parameter.name
+    def _terms(self, resource_type: str, names: Sequence[str], wanted: Filter) -> list[str]:
+        """Returns the conditions for the rows of `terms` that match under any of the parameters
+        `names`. They have no table alias, so they apply to the innermost query."""
+        keys = self._keys
         by_system: defaultdict[str | None, list[int]] = defaultdict(list)
-        for text in _operands(wanted, TextOperand):
-            by_system[None].append(keys.value(resource_type, name, text.written))
-        for system, code in _operands(wanted, TokenOperand):
-            if code is None:
-                by_system[None].append(keys.any_code(resource_type, name, system or ""))
-            else:
-                by_system[system].append(keys.value(resource_type, name, code))
+        for name in names:
+            for text in _operands(wanted, TextOperand):
+                by_system[None].append(keys.value(resource_type, name, text.written))
+            for system, code in _operands(wanted, TokenOperand):
+                if code is None:
+                    by_system[None].append(keys.any_code(resource_type, name, system or ""))
+                else:
+                    by_system[system].append(keys.value(resource_type, name, code))
         return [
-            one_of("v.key", terms)
-            + ("" if system is None else f" AND v.system = {keys.word(system)}")
+            one_of("key", terms) + ("" if system is None else f" AND system = {keys.word(system)}")
             for system, terms in by_system.items()
         ]
 
@@ -366,7 +388,7 @@ def _operands(wanted: Filter, kind: type[_T]) -> list[_T]:
 
 
 def _union(sources: Iterable[Source]) -> Source:
-    selects, probes, ordered = zip(*sources, strict=True)
+    selects, probes, ordered, _ = zip(*sources, strict=True)
     return Source(_union_all(selects), _union_all(probes), ordered == (True,))
 
 

@@ -33,9 +33,10 @@ _ENTRIES_PER_STATEMENT: Final = 200
 
 
 class _Plan(NamedTuple):
-    """The SQL that finds the matches of one resource type. `select` ends in a WHERE clause that
-    callers can extend, and `number` is the SQL expression for the row id."""
+    """The SQL that finds matches of one resource type. `select` ends in a WHERE clause that callers
+    can extend, and `number` is the SQL expression for the row id."""
 
+    type: str
     select: str
     number: str
 
@@ -53,10 +54,10 @@ class Matches:
         self._position = position
         self.lost_place = False
         """Whether `page` had to continue at an offset, which deletions can have shifted."""
-        self._whole: dict[str, _Plan] = {}
-        """For each resource type, the SQL that is best for reading all of its matches."""
-        self._walked: dict[str, _Plan] = {}
-        """For each resource type, the best SQL for reading its first few matches by row id."""
+        self._whole: list[_Plan] = []
+        """The best SQL for reading all matches. Exactly one of these plans finds each match."""
+        self._walked: list[_Plan] = []
+        """The best SQL for reading the first few matches by row id."""
         for each in dict.fromkeys(query.types or (query.type,)):
             self._choose(each)
 
@@ -78,10 +79,12 @@ class Matches:
         long.append((None, self._conditions.of_type(resource_type)))
         whole = shortest or long[0]
         walked = shortest or next(each for each in long if each[1].ordered)
-        plan = self._whole[resource_type] = self._plan(resource_type, *whole)
-        self._walked[resource_type] = (
-            plan if walked is whole else self._plan(resource_type, *walked)
-        )
+        plans = self._plans(resource_type, *whole)
+        self._whole += plans
+        self._walked += plans if walked is whole else self._plans(resource_type, *walked)
+
+    def _plans(self, resource_type: str, listed: Criterion | None, source: Source) -> list[_Plan]:
+        return [self._plan(resource_type, listed, each) for each in source.parts or (source,)]
 
     def _plan(self, resource_type: str, listed: Criterion | None, source: Source) -> _Plan:
         number = "m.id" if source.ordered else "(m.id + 0)"
@@ -95,14 +98,13 @@ class Matches:
             conditions.append(f"(m.id + 0 < {first_id(self._position.bound_ms + 1)} OR {moved})")
         # The limit stops SQLite from copying the conditions into each branch of a union.
         select = source.select if source.ordered else f"{source.select} LIMIT {1 << 62} OFFSET 0"
-        return _Plan(
-            f"SELECT DISTINCT {number} AS id FROM ({select}) m WHERE {all_of(conditions)}", number
-        )
+        select = f"SELECT DISTINCT {number} AS id FROM ({select}) m WHERE {all_of(conditions)}"
+        return _Plan(resource_type, select, number)
 
     @property
     def select(self) -> str:
         """The SQL statement that selects the row id of every search match."""
-        return " UNION ALL ".join(each.select for each in self._whole.values())
+        return " UNION ALL ".join(each.select for each in self._whole)
 
     @property
     def references(self) -> set[int]:
@@ -135,7 +137,7 @@ class Matches:
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
         beyond, direction = ("<", "DESC") if descending else (">", "ASC")
         found: list[int] = []
-        for select, number in self._walked.values():
+        for _, select, number in self._walked:
             rest = "" if after is None else f" AND {number} {beyond} {after}"
             rows = self._sql.all(f"{select}{rest} ORDER BY 1 {direction} LIMIT {count}")
             found += [each for (each,) in rows]
@@ -160,7 +162,7 @@ class Matches:
         """Returns SQL that selects each match's row id and sort keys. If `only` is given, it
         selects just the match with that row id."""
         selects = []
-        for resource_type, (select, number) in self._whole.items():
+        for resource_type, select, number in self._whole:
             keys = ", ".join(
                 f"{self._key(resource_type, each)} AS k{place}"
                 for place, each in enumerate(self._sort)

@@ -21,7 +21,7 @@ from gateway.fhir.index.statements import (
     exists,
     one_of,
 )
-from gateway.fhir.index.tables import TIME_SHIFT, first_id, records_of
+from gateway.fhir.index.tables import TIME_SHIFT, Link, first_id, records_of
 from gateway.fhir.model.search.criteria import Chain, Criterion, Filter, Has, Include, by_number
 from gateway.fhir.model.search.index import (
     INCLUDED_MAX,
@@ -377,7 +377,7 @@ def _round(
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
-            for (number,) in sql.all(f"{select} LIMIT {limit}", resource.id):
+            for number, _ in sql.all(f"{select} LIMIT {limit}", resource.id):
                 if number not in seen:
                     seen.add(number)
                     fresh.append(number)
@@ -392,14 +392,12 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
     parameters = _parameters(sql, include, include.target)
     if resource_type != include.source or not parameters:
         return None
-    leads = any_of(
-        f"f.param + 0 = {param}" + (f" AND n.type {sql.among(types)}" if types else "")
-        for param, types in parameters.items()
-    )
-    return (
-        f"SELECT n.id FROM refers f{sql.join('names', 'n', 'n.key = f.key')}"
-        f" WHERE {leads} AND {sql.permits('n')} AND f.id = ? {_by_parameter('n.id', parameters)}"
-    )
+    leads = [
+        link.check("f") + (f" AND n.type {sql.among(types)}" if types else "")
+        for link, types in parameters.items()
+    ]
+    tables = f"refers f{sql.join('names', 'n', 'n.key = f.key')}"
+    return _ranked("n.id", tables, leads, f"{sql.permits('n')} AND f.id = ?")
 
 
 def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
@@ -408,24 +406,28 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
     parameters = _parameters(sql, include, resource_type)
     if include.target not in {"", resource_type} or not parameters:
         return None
-    refers = sql.join("refers", "f", f"{one_of('f.param', parameters)} AND f.key = n.key")
-    return (
-        f"SELECT f.id FROM names n{refers} WHERE {sql.permits('f')} AND n.id = ?"
-        f" {_by_parameter('f.id', parameters)}"
-    )
+    params = one_of("f.param", dict.fromkeys(link.param for link in parameters))
+    tables = "names n" + sql.join("refers", "f", f"{params} AND f.key = n.key")
+    leads = [link.check("f") for link in parameters]
+    return _ranked("f.id", tables, leads, f"{sql.permits('f')} AND n.id = ?")
 
 
-def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
-    """Returns {index hash: target types} for each reference search parameter that `include` follows
-    to the resource type `target` (`""` for any)."""
+def _parameters(sql: Statements, include: Include, target: str) -> dict[Link, tuple[str, ...]]:
+    """Returns the target types of each reference search parameter that `include` follows to the
+    resource type `target` (`""` for any)."""
     return {
-        sql.keys.parameter(source, each.name): (target,) if target else each.targets
+        sql.keys.link(source, each.name): (target,) if target else each.targets
         for source in ((include.source,) if include.source else sorted(TYPES))
         for each in ([include.parameter] if include.parameter else parameters_of(source).values())
         if each.kind == "reference" and (not target or leads_to(each, target))
     }
 
 
-def _by_parameter(number: str, parameters: Iterable[int]) -> str:
-    ranks = " ".join(f"WHEN {param} THEN {rank}" for rank, param in enumerate(parameters))
-    return f"GROUP BY {number} ORDER BY min(CASE f.param {ranks} END), {number} DESC"
+def _ranked(number: str, tables: str, leads: Sequence[str], condition: str) -> str:
+    """Returns SQL that selects (row id `number`, rank) where `condition` and any of `leads` are
+    true. The rank is the position of the first such lead. Within a rank, the newest come first."""
+    ranks = " ".join(f"WHEN {each} THEN {rank}" for rank, each in enumerate(leads))
+    return (
+        f"SELECT {number}, min(CASE {ranks} END) FROM {tables}"
+        f" WHERE {any_of(leads)} AND {condition} GROUP BY 1 ORDER BY 2, 1 DESC"
+    )

@@ -6,14 +6,18 @@ Codes, identifiers, references and parameter names are stored as keyed hashes.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, NamedTuple, TypeAlias
 
 from gateway.database import Schema
+from gateway.fhir.index.overlaps import BASES, FAMILIES, without_repeats
 from gateway.fhir.model.identity import RECORD_BYTES
-from gateway.fhir.model.search.entry import Entry
+from gateway.fhir.model.search.entry import Entry, Reference, Token
+from gateway.fhir.model.search.extract import REMEMBERED_MAX
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.search.references import RECORD_HEX, URN_UUID
 from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, name_endings
@@ -24,7 +28,7 @@ SUFFIX_BYTES: Final = 12
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
-    3,
+    4,
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
@@ -42,11 +46,12 @@ SCHEMA: Final = Schema(
             "CREATE TABLE terms (id bigint, key bigint, system bigint, grp bigint,"
             " PRIMARY KEY (key, id, system) {include:grp}) {clustered}"
         ),
+        # `param` is a family of search parameters, and `bits` says which have this reference.
         (
-            "CREATE TABLE refers (id bigint, param bigint, key bigint, grp bigint,"
-            " PRIMARY KEY (param, key, id) {include:grp}) {clustered}"
+            "CREATE TABLE refers (id bigint, param bigint, key bigint, bits bigint, grp bigint,"
+            " PRIMARY KEY (param, key, id) {include:bits, grp}) {clustered}"
         ),
-        "CREATE INDEX refers_id ON refers (id, param, key)",
+        "CREATE INDEX refers_id ON refers (id, param, key, bits)",
         # `merged` marks the names that a Patient has only because of a merge.
         (
             "CREATE TABLE names (id bigint, key bigint, type {text}, merged bigint, grp bigint,"
@@ -124,6 +129,21 @@ Hash: TypeAlias = Callable[..., int]
 Values: TypeAlias = tuple[int | str | bytes | None, ...]
 
 
+class Link(NamedTuple):
+    """Identifies the rows of one reference search parameter in the table `refers`."""
+
+    param: int
+    bit: int
+
+    def seek(self, alias: str) -> str:
+        """Returns the SQL condition for these rows, in a query that finds them by `key`."""
+        return f"{alias}.param = {self.param} AND ({alias}.bits & {self.bit}) <> 0"
+
+    def check(self, alias: str) -> str:
+        """Returns the same condition as `seek`, in a form for which no index can be used."""
+        return f"{alias}.param + 0 = {self.param} AND ({alias}.bits & {self.bit}) <> 0"
+
+
 class Keys:
     """Computes the keyed hashes that the search index stores in place of plaintext values."""
 
@@ -142,6 +162,11 @@ class Keys:
     def parameter(self, resource_type: str, name: str) -> int:
         """Returns the hash that identifies a search parameter in the index's `param` column."""
         return self._hash("parameter", resource_type, name)
+
+    def link(self, resource_type: str, name: str) -> Link:
+        """Returns where the index stores the values of the reference search parameter `name`."""
+        family = FAMILIES.get((resource_type, name), [name])
+        return Link(self.parameter(resource_type, family[0]), 1 << family.index(name))
 
     def value(self, resource_type: str, name: str, value: str) -> int:
         """Returns the index hash for one code or exact string of the search parameter `name`."""
@@ -179,13 +204,11 @@ class Keys:
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
-class Indexed(NamedTuple):
-    """A resource to index: its record id, author and extracted search values."""
+class Origin(NamedTuple):
+    """Whose resource is being indexed, which determines what its ids and references mean."""
 
-    record: bytes
+    owner: bytes
     author: bytes
-    fhir_id: str | None
-    entry: Entry
     organization: bytes
     """The owner ID of the organization whose gateway keeps this search index."""
     public: bool
@@ -230,41 +253,66 @@ def has(entry: Entry) -> str:
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
 
-def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
-    """Returns a resource's index rows by table name, without their row id and permission group."""
-    entry = resource.entry
-    return {
-        "terms": terms_of(keys, entry),
-        "refers": set(_refers(keys, resource)),
-        "names": {(key, entry.type, 0) for key in _names(keys, resource)},
-        "texts": set(_texts(keys, entry)),
-        "dates": {
-            (keys.parameter(entry.type, name), *each)
-            for name, dates in entry.dates.items()
-            for each in dates
-        },
-        # Folded text has no line breaks, so a match cannot span two texts.
-        "displays": {
-            (keys.parameter(entry.type, name), "\n".join(map(storable, texts)))
-            for name, texts in entry.texts.items()
-        },
-        "numbers": set(_numbers(keys, entry)),
+class RowBuilder:
+    """Builds the index rows of one batch, hashing a value only once if it repeats. It holds
+    plaintext, so it must not outlive the batch."""
+
+    def __init__(self, keyed: Hash) -> None:
+        # Caching methods would form a cycle, which keeps the plaintext until a garbage collection.
+        remember = lru_cache(REMEMBERED_MAX)
+        self._keys = keys = Keys(remember(keyed))
+        self._codes = remember(partial(_codes, keys))
+        self._texts = remember(partial(_texts, keys))
+        self._refers = remember(partial(_refers, keys))
+
+    def rows(
+        self, record: bytes, fhir_id: str | None, entry: Entry, origin: Origin
+    ) -> dict[str, AbstractSet[Values]]:
+        """Returns a resource's rows by table name, without their row id and permission group."""
+        keys = self._keys
+        return {
+            "terms": self.terms(entry),
+            "refers": self._refers(entry.type, tuple(entry.references.items()), origin),
+            "names": {(key, entry.type, 0) for key in _names(keys, record, fhir_id, entry, origin)},
+            "texts": {
+                row for each in entry.strings.items() for row in self._texts(entry.type, *each)
+            },
+            "dates": {
+                (keys.parameter(entry.type, name), *each)
+                for name, dates in entry.dates.items()
+                for each in dates
+            },
+            # Folded text has no line breaks, so a match cannot span two texts.
+            "displays": {
+                (keys.parameter(entry.type, name), "\n".join(map(storable, texts)))
+                for name, texts in without_repeats(entry.type, entry.texts).items()
+            },
+            "numbers": set(_numbers(keys, entry)),
+        }
+
+    def terms(self, entry: Entry) -> set[Values]:
+        """Returns a resource's rows for the table of hashed search values (`terms`). Updates and
+        deletes also use this to find the rows, because that table has no index on the row id."""
+        keys = self._keys
+        terms: set[Values] = {(keys.type(entry.type), 0)}
+        for name, tokens in (without_repeats(entry.type, entry.tokens) | entry.identifiers).items():
+            terms |= self._codes(entry.type, name, tokens)
+            if (entry.type, name) in BASES:
+                # A search by code system would otherwise have to skip most rows as duplicates.
+                repeated = entry.tokens.get(BASES[entry.type, name], ())
+                terms -= self._codes(entry.type, name, repeated)
+        for name, strings in entry.strings.items():
+            terms |= {(keys.value(entry.type, name, each), 0) for each in strings}
+        return terms | {(keys.target(each), 0) for each in entry.targets}
+
+
+def _codes(
+    keys: Keys, resource_type: str, name: str, tokens: tuple[Token, ...]
+) -> AbstractSet[Values]:
+    codes = {(keys.value(resource_type, name, code), keys.word(system)) for system, code in tokens}
+    return codes | {
+        (keys.any_code(resource_type, name, system), 0) for system, _ in tokens if system
     }
-
-
-def terms_of(keys: Keys, entry: Entry) -> set[Values]:
-    """Returns a resource's rows for the table of hashed search values (`terms`). Updates and
-    deletes also use this to find the rows, because that table has no index on the row id."""
-    terms: set[Values] = {(keys.type(entry.type), 0)}
-    for name, tokens in (*entry.tokens.items(), *entry.identifiers.items()):
-        for system, code in tokens:
-            terms.add((keys.value(entry.type, name, code), keys.word(system)))
-            if system:
-                terms.add((keys.any_code(entry.type, name, system), 0))
-    for name, strings in entry.strings.items():
-        terms.update((keys.value(entry.type, name, each), 0) for each in strings)
-    terms.update((keys.target(each), 0) for each in entry.targets)
-    return terms
 
 
 def is_name(resource_type: str, parameter: str) -> bool:
@@ -274,33 +322,36 @@ def is_name(resource_type: str, parameter: str) -> bool:
     return is_person and parameter in {"name", "family", "given"}
 
 
-def _texts(keys: Keys, entry: Entry) -> Iterator[Values]:
-    for name, strings in entry.strings.items():
-        parameter, param = parameters_of(entry.type).get(name), keys.parameter(entry.type, name)
-        is_uri = parameter is not None and parameter.kind == "uri"
-        for each in strings:
-            yield param, storable(each if is_uri else fold(each))
-            if is_name(entry.type, name):
-                yield from ((param, storable(LATER_WORD + it)) for it in name_endings(each))
+def _texts(
+    keys: Keys, resource_type: str, name: str, strings: tuple[str, ...]
+) -> AbstractSet[Values]:
+    parameter, param = parameters_of(resource_type).get(name), keys.parameter(resource_type, name)
+    is_uri = parameter is not None and parameter.kind == "uri"
+    texts = list(strings if is_uri else map(fold, strings))
+    if is_name(resource_type, name):
+        texts += [LATER_WORD + ending for each in strings for ending in name_endings(each)]
+    return {(param, storable(each)) for each in texts}
 
 
 def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:
-    for name, quantities in entry.quantities.items():
+    for name, quantities in without_repeats(entry.type, entry.quantities).items():
         param = keys.parameter(entry.type, name)
         for place, (low, high, *words) in enumerate(quantities):
+            bounds = {each: sortable(Decimal(each)) for each in {low, high} - {""}}
             yield (
                 param,
                 place,
-                sortable(Decimal(low)) if low else _BELOW_ALL_NUMBERS,
-                sortable(Decimal(high)) if high else _ABOVE_ALL_NUMBERS,
+                bounds[low] if low else _BELOW_ALL_NUMBERS,
+                bounds[high] if high else _ABOVE_ALL_NUMBERS,
                 *map(keys.word, words),
             )
 
 
-def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
-    """Yields a hash for each way in which other resources can refer to `resource`."""
-    record, author, fhir_id, entry, *_ = resource
-    owner = record[:OWNER_BYTES]
+def _names(
+    keys: Keys, record: bytes, fhir_id: str | None, entry: Entry, origin: Origin
+) -> Iterator[int]:
+    """Yields a hash for each way in which other resources can refer to a resource."""
+    owner, author, *_ = origin
     yield keys.literal(entry.type, fhir_id or record.hex())
     if fhir_id:
         yield keys.fhir_id(fhir_id)
@@ -308,43 +359,59 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
     if entry.type == "Patient" and owner != author:
         yield keys.literal(entry.type, owner.hex())
         yield keys.compartment(owner)
-    if entry.own_id and not _is_assigned(entry.own_id, resource):
+    if entry.own_id and not _is_assigned(entry.own_id, origin):
         yield keys.chosen(entry.type, entry.own_id, owner, author)
         yield keys.chosen("", entry.own_id, owner, author)
 
 
-def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
-    """Yields an index row for each possible target of each reference in `resource`.
+def _refers(
+    keys: Keys,
+    resource_type: str,
+    references: tuple[tuple[str, tuple[Reference, ...]], ...],
+    origin: Origin,
+) -> AbstractSet[Values]:
+    """Returns the index rows for a resource's `references`, given as (search parameter, values)."""
+    subjects = _compartment_parameters(resource_type)
+    bits: defaultdict[tuple[int, int], int] = defaultdict(int)
+    for name, values in references:
+        param, bit = keys.link(resource_type, name)
+        for each in values:
+            for key in _meanings(keys, each, origin, is_subject=name in subjects):
+                bits[param, key] |= bit
+    if not origin.public:
+        for name in subjects:
+            param, bit = keys.link(resource_type, name)
+            bits[param, keys.compartment(origin.owner)] |= bit
+    return {(*row, its_bits) for row, its_bits in bits.items()}
+
+
+def _meanings(
+    keys: Keys, reference: Reference, origin: Origin, *, is_subject: bool
+) -> Iterator[int]:
+    """Yields a hash for each possible target of `reference`.
 
     A reference by client-assigned id can point only to a resource by the same author, so no other
     member can hijack it by reusing the id. A `urn:uuid:` reference can also point to a resource
     written by this gateway's organization.
     """
-    record, author, _, entry, organization, public = resource
-    owner = record[:OWNER_BYTES]
-    for parameter, references in entry.references.items():
-        param = keys.parameter(entry.type, parameter)
-        for resource_type, name in references:
-            yield param, keys.literal(resource_type, name)
-            is_subject = parameter in _compartment_parameters(entry.type)
-            if resource_type == "Patient" and RECORD_HEX.match(name) and not is_subject:
-                # Merges and joins link pseudonyms, so this also counts as a reference to one.
-                yield param, keys.literal(resource_type, name[: 2 * OWNER_BYTES])
-            if (resource_type or name.startswith(URN_UUID)) and not _is_assigned(name, resource):
-                own_id = name.removeprefix(URN_UUID)
-                yield param, keys.chosen(resource_type, own_id, owner, author)
-                yield param, keys.chosen(resource_type, own_id, author, author)
-                if not resource_type:
-                    yield param, keys.chosen("", own_id, owner, organization)
-    if not public:
-        for parameter in _compartment_parameters(entry.type):
-            yield keys.parameter(entry.type, parameter), keys.compartment(owner)
+    resource_type, name = reference
+    owner, author, organization, _ = origin
+    yield keys.literal(resource_type, name)
+    if resource_type == "Patient" and not is_subject and RECORD_HEX.match(name):
+        # Merges and joins link pseudonyms, so this also counts as a reference to one.
+        yield keys.literal(resource_type, name[: 2 * OWNER_BYTES])
+    if (resource_type or name.startswith(URN_UUID)) and not _is_assigned(name, origin):
+        own_id = name.removeprefix(URN_UUID)
+        yield keys.chosen(resource_type, own_id, owner, author)
+        yield keys.chosen(resource_type, own_id, author, author)
+        if not resource_type:
+            yield keys.chosen("", own_id, owner, organization)
 
 
-def _is_assigned(name: str, resource: Indexed) -> bool:
-    """Returns whether `name`, an id that `resource` has or refers to, is a ledger id rather than a
-    client-assigned one. It is if it starts with the ID of the owner or author of `resource`."""
-    return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
+def _is_assigned(name: str, origin: Origin) -> bool:
+    """Returns whether `name`, an id that a resource has or refers to, is a ledger id rather than a
+    client-assigned one. It is if it starts with the ID of the resource's owner or author."""
+    return name.startswith((origin.owner.hex(), origin.author.hex()))
 
 
 @lru_cache(maxsize=256)

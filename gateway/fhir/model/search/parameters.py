@@ -14,7 +14,7 @@ from gateway.fhir.model.r4 import R4, TEXT
 from gateway.fhir.model.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.model.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
 
-_EXTRACTION: Final = 6
+_EXTRACTION: Final = 7
 """The version of the rules that extract search values from resources. Increment it whenever they
 change."""
 TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)

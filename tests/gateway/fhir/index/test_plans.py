@@ -30,6 +30,8 @@ INDEXES = {
 IN_ORDER = {
     f"Observation?code={LOINC}|7-0": "terms_pkey",
     "Observation?code=7-0": "terms_pkey",
+    "Observation?combo-code=7-0": "terms_pkey",
+    "Observation?subject=Group/1": "refers_pkey",
     "Observation?code:not=7-0": "terms_pkey",
     "Observation?specimen:missing=true": "terms_pkey resource_pkey",
     "Observation?_lastUpdated=gt2023-11-14T22:13:25Z&_sort=_lastUpdated": "terms_pkey",
@@ -85,7 +87,7 @@ def filled(database: Database, patients: int) -> Stored:
 
 
 def plan_of_page(stored: Stored, url: str) -> str:
-    """Returns the plan of the page query, after checking that no statement scans a whole table."""
+    """Returns the plans of the page queries, after checking that no statement scans a table."""
     with stored.database.reading() as rows:
         noted = Explaining(rows, stored.database.engine)
         found = Search(
@@ -94,7 +96,9 @@ def plan_of_page(stored: Stored, url: str) -> str:
         found.find(query_of(*f"{url}&_count=2&_include=*".split("?")))
     for plan in noted.plans.values():
         assert not re.search(r"Seq Scan|SCAN ([vfnr]|t\d+|vp|resource|names|dates)\b", plan), plan
-    return next(plan for sql, plan in noted.plans.items() if "ORDER BY" in sql)
+    return "\n".join(
+        plan for sql, plan in noted.plans.items() if "ORDER BY" in sql and "GROUP BY" not in sql
+    )
 
 
 def assert_uses(stored: Stored, plan: str, indexes: str) -> None:
@@ -108,7 +112,7 @@ def assert_uses(stored: Stored, plan: str, indexes: str) -> None:
 def test_plan_uses_the_expected_index(stored: Stored, url: str) -> None:
     plan = plan_of_page(stored, url)
     assert_uses(stored, plan, SEARCHES[url])
-    assert url not in IN_ORDER or not re.search("Sort|FOR ORDER BY", plan), plan
+    assert url not in IN_ORDER or not re.search("Sort|TEMP B-TREE", plan), plan
 
 
 def test_has_starts_from_the_patients_if_the_inner_list_is_long(
