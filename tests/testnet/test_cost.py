@@ -1,0 +1,87 @@
+"""The cost budgets: a change that makes a common operation 3% more expensive fails here."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from testnet.bench.cost import budgets
+from testnet.bench.cost.counts import Cost
+
+ROOT: Final = Path(__file__).parents[2]
+BUDGETS: Final = Path(__file__).with_name("budgets")
+WASTE: Final = {
+    "gateway/fhir/index/index.py": """
+def wasteful_add(self, rows, listings, *more, add=Index.add):
+    for _ in (listings := list(listings)):
+        rows.all("SELECT 1")
+    add(self, rows, listings, *more)
+Index.add = wasteful_add
+""",
+    # Only the one node that receives a transaction from the client runs this.
+    "node/api/routes/batch.py": """
+def _decode(frame, decode=_decode):
+    decode(frame)
+    return decode(frame)
+""",
+}
+"""Code to append to modules: a query for each resource, and a decoding of each transaction."""
+
+
+def check(checkout: Path) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "testnet.bench.cost", "--check", BUDGETS]
+    return subprocess.run(command, cwd=checkout, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.long
+def test_operations_stay_within_their_budgets() -> None:
+    checked = check(ROOT)
+    if checked.returncode:
+        pytest.fail(checked.stderr, pytrace=False)
+
+
+@pytest.mark.long
+def test_planted_waste_fails_the_check_and_is_named(tmp_path: Path) -> None:
+    for package in (each.parent for each in ROOT.glob("*/__init__.py")):
+        ignored = shutil.ignore_patterns("node_modules", "ed25519.so*")
+        shutil.copytree(package, tmp_path / package.name, ignore=ignored)
+    for module, code in WASTE.items():
+        (tmp_path / module).write_text((ROOT / module).read_text() + code)
+    checked = check(tmp_path)
+    assert checked.returncode == 1
+    assert "\nFHIR resource: sql rose" in checked.stderr
+    assert "transaction under load: decodings rose" in checked.stderr
+    assert "repeated read" not in checked.stderr
+    if budgets.CALLS_ARE_COMPARABLE:
+        assert "calls from gateway/fhir/index/index.py:wasteful_add" in checked.stderr
+        assert "calls from node/api/routes/batch.py:_decode" in checked.stderr
+
+
+def costs(sql: float, slept_ms: float = 0, name: str = "read") -> dict[str, Cost]:
+    return {name: Cost({"sql": sql, "slept_ms": slept_ms}, {"query": sql, "parse": 500})}
+
+
+@pytest.mark.parametrize(
+    ("saved", "now", "expected"),
+    [
+        ([costs(100)], costs(101), []),
+        ([costs(100)], costs(98), []),
+        ([costs(100)], costs(103), ["sql rose to 103", "+3.0 calls from query"]),
+        ([costs(100)], costs(96), ["sql fell to 96"]),
+        ([costs(100), costs(101.5)], costs(103), ["ceiling of 102", "+1.5 calls from query"]),
+        ([costs(100), costs(110)], costs(110), []),
+        ([costs(100), costs(90)], costs(93), ["ceiling of 91.8", "+3.0 calls from query"]),
+        ([costs(100, slept_ms=9)], costs(100, slept_ms=9), ["slept_ms rose to 9"]),
+        ([costs(1)], costs(1, name="write"), ["not counted", "ceiling of 0", "parse", "query"]),
+    ],
+)
+def test_verdict_after_budgets_were_saved(
+    tmp_path: Path, saved: list[dict[str, Cost]], now: dict[str, Cost], expected: list[str]
+) -> None:
+    for each in saved:
+        budgets.save(tmp_path, each)
+    for line, part in zip(budgets.problems(tmp_path, now), expected, strict=True):
+        assert part in line
