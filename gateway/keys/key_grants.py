@@ -65,6 +65,8 @@ class KeyGranter:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
+        if _emergencies(block):
+            return True  # Every member warns of a surge, even if it has no key to grant.
         state = self._submitter.backend.store.state
         inherited = self._inheritance.authors(state)
         return may_have_access(state, block, lambda it: bool(self._grantable(it, inherited)))

@@ -6,6 +6,7 @@ import pytest
 
 from client.builder import ProxyScope
 from client.wallets.wallet import card, new_wallet, recipient
+from gateway.follower import BlockReader
 from ledger.access.accesses import REPEAT_MS
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke
@@ -274,3 +275,18 @@ async def test_grant_is_sealed_to_the_key_on_the_ledger(consumers: Consumers) ->
         await async_until(lambda: epochs(harness) == [0])
     key = await harness.b.keyring.find(harness.name(record))
     assert key == harness.general
+
+
+async def test_gateway_without_a_key_to_grant_looks_only_at_emergencies(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    summary, anna = await harness.open_summary(), harness.anna.principal
+    builder = harness.builder(harness.b.clinician)
+    emergency = builder.open_emergency(anna, builder.note("why", anna, (recipient(harness.anna),)))
+    assert (await harness.finish(builder)).ok
+    await log(harness, harness.b, await harness.grant(), records=[record])
+    await log(harness, harness.b, emergency, key=summary, basis="emergency", purpose="ETREAT")
+    granter = Consumers(harness, harness.b).key_granter
+    blocks = map(
+        BlockReader(harness.solo, granter.kinds).read, (harness.height() - 1, harness.height())
+    )
+    assert [granter.wants(each) for each in blocks] == [False, True]
