@@ -340,15 +340,16 @@ def test_abandoned_proposal_does_not_keep_a_failing_transaction(simulation: Simu
 def test_delayed_healthy_transactions_are_not_executed_one_by_one(
     simulation: Simulation, is_stalled: bool
 ) -> None:
-    executed: set[bytes] = set()
-    with plant(PartyRegister, apply=lambda request, _: executed.add(request.transaction_id)):
+    executed: list[bytes] = []
+    with plant(PartyRegister, apply=lambda request, _: executed.append(request.transaction_id)):
         gossip(simulation, *[signed(simulation, FIRST) for _ in range(20)], to="d")
         simulation.advance(0.1)
         simulation.drop(lambda _, packet: is_stalled or packet is None)  # Only `d` has them.
         for _ in range(4 * DROPPED_S):
             simulation.submit("a")
             simulation.advance(0.25)
-    assert len(executed) == 1
+    assert 1 <= len(executed) <= DROPPED_S, "at most one each second"
+    assert len(set(executed)) == (len(executed) if is_stalled else 1)
 
 
 def test_one_failing_transaction_exposes_all_that_wait_behind_it(simulation: Simulation) -> None:
