@@ -18,21 +18,32 @@ WASTE: Final = {
 def wasteful_add(self, rows, listings, *more, add=Index.add):
     for _ in (listings := list(listings)):
         rows.all("SELECT 1")
+        rows.run("UPDATE medlock SET value = value")
     add(self, rows, listings, *more)
 Index.add = wasteful_add
 """,
     # Only the one node that receives a transaction from the client runs this.
     "node/api/routes/batch.py": """
+import time
 def _decode(frame, decode=_decode):
+    time.sleep(1e-5)
     decode(frame)
     return decode(frame)
 """,
 }
-"""Code to append to modules: a query for each resource, and a decoding of each transaction."""
+"""Code to append: SQL for each resource, and a pause and a decoding for each transaction."""
 
 
 def check(checkout: Path) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "testnet.bench.cost", "--check", BUDGETS]
+    command = [
+        "env",
+        "TZ=Asia/Tokyo",
+        sys.executable,
+        "-m",
+        "testnet.bench.cost",
+        "--check",
+        BUDGETS,
+    ]
     return subprocess.run(command, cwd=checkout, capture_output=True, text=True, check=False)
 
 
@@ -52,9 +63,11 @@ def test_planted_waste_fails_the_check_and_is_named(tmp_path: Path) -> None:
         (tmp_path / module).write_text((ROOT / module).read_text() + code)
     checked = check(tmp_path)
     assert checked.returncode == 1
-    assert "\nFHIR resource: sql rose" in checked.stderr
-    assert "transaction under load: decodings rose" in checked.stderr
-    assert "repeated read" not in checked.stderr
+    for count in ("sql", "rows"):
+        assert f"\nFHIR resource: {count} rose" in checked.stderr
+    for count in ("decodings", "slept_ms"):
+        assert f"transaction under load: {count} rose" in checked.stderr
+    assert "node start" not in checked.stderr
     if budgets.CALLS_ARE_COMPARABLE:
         assert "calls from gateway/fhir/index/index.py:wasteful_add" in checked.stderr
         assert "calls from node/api/routes/batch.py:_decode" in checked.stderr

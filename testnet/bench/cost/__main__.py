@@ -5,7 +5,8 @@ import mimetypes
 import sys
 from argparse import ArgumentParser, Namespace
 from cProfile import Profile
-from importlib import import_module
+from importlib import import_module, metadata
+from importlib.machinery import SourceFileLoader
 from multiprocessing import get_context
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from testnet.bench.cost.counts import Cost
 from testnet.bench.cost.loop import VirtualClock
 
 # ruff: noqa: T201 - this module is a command
+_COMPILE = SourceFileLoader.source_to_code.__code__
 
 
 def main() -> None:
@@ -62,11 +64,15 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
     compiler = get_context("fork").Process(target=_import_node)
     compiler.start()
     compiler.join()
-    mimetypes.knownfiles = []  # aiohttp would read these files, which differ between machines.
+    # The system's media types and the search for installed packages differ between machines.
+    mimetypes.knownfiles = []
+    metadata.version("medlock")
     clock = VirtualClock()
     with clock.installed():  # Before the imports, because some modules keep the clock they find.
         with Profile() as imports:
             _import_node()
+        if any(each.code == _COMPILE for each in imports.getstats()):
+            print("Bytecode cannot be saved, so node start counts too many calls.", file=sys.stderr)
         # An earlier import would load the node's modules before they are counted.
         from testnet.bench.cost.operations import count_operations  # noqa: PLC0415
 

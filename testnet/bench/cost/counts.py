@@ -28,7 +28,7 @@ _ROOT: Final = Path(__file__).parents[3]
 class Cost(NamedTuple):
     """The work that all nodes and the client do for one operation, on average.
 
-    `counts` has `calls`, each key of `COUNTED`, and `slept_ms`, the time spent waiting for timers.
+    `counts` has `calls`, each key of `COUNTED`, `rows` and `slept_ms` (docs/performance.md).
     `by_function` has the calls that each of Medlock's functions and each library makes.
     """
 
@@ -40,8 +40,9 @@ def note_leveldb_sync() -> None:
     """Stands in a profile for a sync inside LevelDB, which the profiler cannot see."""
 
 
-def cost_of(profile: Profile, operations: int, slept_s: float) -> Cost:
-    """Returns the average cost of the `operations` that `profile` has recorded."""
+def cost_of(profile: Profile, operations: int, rows: int, slept_s: float) -> Cost:
+    """Returns the average cost of the `operations` that `profile` has recorded. Together, they have
+    changed `rows` SQL rows and waited `slept_s` for timers."""
     received, made = Counter[str](), Counter[str]()
     for entry in profile.getstats():
         code = entry.code
@@ -50,6 +51,7 @@ def cost_of(profile: Profile, operations: int, slept_s: float) -> Cost:
     totals = {
         "calls": received.total(),
         **{kind: sum(received[each] for each in names) for kind, names in COUNTED.items()},
+        "rows": rows,
         "slept_ms": slept_s * 1_000,
     }
     return Cost(

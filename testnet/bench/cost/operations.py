@@ -12,6 +12,8 @@ from tempfile import TemporaryDirectory
 from typing import Final, TypeVar
 from unittest.mock import patch
 
+import apsw
+
 from client.api import Client
 from client.builder import BuiltTransaction
 from client.transport import Request, Transport
@@ -60,10 +62,16 @@ def count_operations(
         if not native:
             stack.enter_context(patch.object(daemon, "load_batch_verifier", lambda: None))
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="medlock-cost-")))
-        run = _Run(make_testnet(folder / "testnet", Settings(VALIDATORS, seed=1)), clock)
+        settings = Settings(VALIDATORS, seed=1, overrides={"": {"time_zone": "UTC"}})
+        run = _Run(make_testnet(folder / "testnet", settings), clock)
         with asyncio.Runner(loop_factory=partial(OneThreadLoop, clock)) as runner:
             runner.run(run.count_all(imports, bundle or gateway.sample_bundle()))
     return run.costs
+
+
+def changed_rows() -> int:
+    """Returns the rows that all open SQLite connections have inserted, updated or deleted."""
+    return sum(each.total_changes() for each in apsw.connections())
 
 
 class _Run:
@@ -77,7 +85,7 @@ class _Run:
         async with asyncio.TaskGroup() as tasks, self._cleanup:
             first, *others = self._testnet.nodes
             await self._start(tasks, first.name, imports)
-            self.costs["node start"] = cost_of(imports, 1, 0)
+            self.costs["node start"] = cost_of(imports, 1, changed_rows(), 0)
             for each in others:
                 await self._start(tasks, each.name, Profile())
             await asyncio.sleep(5)  # The nodes connect, and their gateways start.
@@ -110,14 +118,14 @@ class _Run:
                 await step(each)
         # Start on a full second, so that the same periodic work is counted in every run.
         await asyncio.sleep(2 - clock.now_s % 1)
+        before_s, rows = clock.slept_s, changed_rows()
         with Profile() as profile:
-            before_s = clock.slept_s
             with clock.expecting_traffic():
                 for each in counted:
                     await step(each)
             slept_s = clock.slept_s - before_s
             await asyncio.sleep(1)  # Work that was left to the background counts too.
-        self.costs[name] = cost_of(profile, size * len(counted), slept_s)
+        self.costs[name] = cost_of(profile, size * len(counted), changed_rows() - rows, slept_s)
 
     async def _transactions(self) -> None:
         author = await load.open_author(self._testnet, AUTHOR)
