@@ -23,7 +23,7 @@ from gateway.database.engines import open_database
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
-from gateway.records.staff_names import STAFF_NAMESPACE
+from gateway.signin.staff_names import STAFF_NAMESPACE
 from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import APPS_FILE, STAFF_FILE, Directory

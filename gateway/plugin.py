@@ -13,14 +13,14 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import tzlocal
 
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.fhir.model.categories import CategoryRules
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.categories import CategoryRules
+from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.mllp import MllpServer
 from gateway.http.extension import extension_of
-from gateway.oidc.provider import OidcSettings
+from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.listener import open_port
 from node.api.server.routing import Extension
 from node.backend import Busy
@@ -31,7 +31,7 @@ from node.operator.descriptors import mllp_connections, raise_limit
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
-from node.reload import tls_files
+from node.process.reload import tls_files
 from node.workers import ThreadWorkers, using
 
 P = ParamSpec("P")

@@ -18,13 +18,13 @@ from consensus.tip import Tip
 from consensus.votes import VOTE_RECORD
 from ledger.genesis import genesis_writes
 from ledger.queries import validators as validators_of
-from node.active_parameters import ActiveParameters
+from node.blocks.active_parameters import ActiveParameters
 from node.blocks.engine import Certified, Engine
 from node.blocks.overrides import latest
-from node.lost_quorum import Survivor
 from node.member import MemberNode, Parts
 from node.operator.errors import ValidatorKeepsAll
-from node.validator_sets import check_store
+from node.validators.lost_quorum import Survivor
+from node.validators.sets import check_store
 from storage.protocols import Store
 from storage.votes import VoteStore
 

@@ -17,7 +17,7 @@ from consensus.evidence import VerifiedEvidence
 from ledger.actions import Action
 from ledger.prepare import Prepared
 from limits.usage import Tables
-from node.condition import Reason
+from node.health.condition import Reason
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
 

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
 from ledger.execute import ExecutionFailed, defect_error
-from node.metrics import Metrics
+from node.health.metrics import Metrics
 from storage.errors import StoreProblem
 
 T = TypeVar("T")

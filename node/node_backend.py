@@ -19,9 +19,9 @@ from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.references import erased_by
 from node.blocks.stall import explain_stall
-from node.condition import Reason
+from node.health.condition import Reason
 from node.member import MemberNode
-from node.validator_sets import RemovalStatus
+from node.validators.sets import RemovalStatus
 from node.workers import CHOSEN, run_sized, using
 from p2p.mesh import Channel
 

@@ -23,7 +23,7 @@ from typing import Final, Literal
 from chain.genesis import Parameters
 from consensus.messages import Packet, ViewChange
 from node.backend import Committed as Place
-from node.metrics import Metrics
+from node.health.metrics import Metrics
 from node.operator.errors import OperatorError, UpgradeRequired
 from p2p.versions import SoftwareVersion
 from simulator.administrators import Administrators

@@ -18,7 +18,7 @@ import aiohttp
 from client.errors import ApiError
 from client.transport import Request, RetryPolicy, Transport
 from client.wallets.wallet import Wallet
-from node.condition import CUT_OFF
+from node.health.condition import CUT_OFF
 from node.operator.config import NodeConfig
 from node.operator.errors import (
     CannotListen,

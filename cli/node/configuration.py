@@ -10,9 +10,9 @@ import msgspec
 from cli.arguments import path_option
 from cli.output import json_option, print_document, table
 from client.files import read_bounded
-from gateway.apps.registry import read_apps
-from gateway.operator_file import BYTES_MAX
-from gateway.records.staff_names import read_names
+from gateway.core.operator_file import BYTES_MAX
+from gateway.signin.apps.registry import read_apps
+from gateway.signin.staff_names import read_names
 from node.api.auth.registered_keys import RegisteredKeys
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl

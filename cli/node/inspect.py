@@ -6,9 +6,9 @@ import click
 
 from cli.arguments import node_directory
 from cli.output import Bar, json_option, lines, print_document
+from node.maintenance.inspection import STEPS, inspect_directory
 from node.operator.directory import Directory
 from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
-from node.operator.inspection import STEPS, inspect_directory
 
 
 @click.command()

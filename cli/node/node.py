@@ -40,7 +40,7 @@ from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce, StorageDeclare
 from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
-from node.objects import LOCAL, fingerprint
+from node.blocks.objects import LOCAL, fingerprint
 from node.operator.config import NodeConfig, bucket_url
 from node.operator.directory import Directory
 from node.operator.errors import (
@@ -58,7 +58,7 @@ from node.operator.keys import (
     node_entry,
     update_node_keys,
 )
-from node.validator_sets import check_store
+from node.validators.sets import check_store
 from p2p.tls import Identity
 from storage.integrity import open_store
 

@@ -94,7 +94,7 @@ def reload(path: Path) -> None:
     apply immediately. `medlock config show` lists the settings that need a restart. If the
     configuration is invalid, nothing changes.
     """
-    from node.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
+    from node.process.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
 
     directory = Directory(path)
     running = directory.running()

@@ -19,9 +19,9 @@ from cli.connection import ConnectionOptions, base_url, connection_options, reso
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
 from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
-from node.lost_quorum import Survivor, adopted_by, check_peers
 from node.operator.directory import Directory, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
+from node.validators.lost_quorum import Survivor, adopted_by, check_peers
 from storage.integrity import open_store
 from storage.votes import VoteStore
 from testnet.processes import stop as stop_process

@@ -33,7 +33,7 @@ from client.fhir_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
-from gateway.fhir.model.careplans import citations, without_ledger_extensions
+from gateway.fhir.careplans import citations, without_ledger_extensions
 from ledger.ids import owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer

@@ -11,12 +11,12 @@ import apsw
 import click
 
 from cli.error_mapping import explain
+from cli.importing.files import data_files
+from cli.importing.sending import KEY_BYTES, Sender
+from cli.importing.spool import Spool
 from cli.output import Bar, one_line, print_document, print_progress
 from cli.session import Session, member_command
 from client.errors import ApiError
-from gateway.fhir.importing.files import data_files
-from gateway.fhir.importing.sending import KEY_BYTES, Sender
-from gateway.fhir.importing.spool import Spool
 from node.operator.errors import ImportIncomplete, InvalidArgument, NoTemporarySpace
 
 fhir = click.Group("fhir")

@@ -19,7 +19,7 @@ from client.crypto.sealing import seeded
 from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
 from client.files import read_bounded
 from client.writing import category_target
-from gateway.fhir.model.labels import is_labeled
+from gateway.fhir.labels import is_labeled
 from ledger.ids import new_record_id
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry

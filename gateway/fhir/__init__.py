@@ -1,1 +1,1 @@
-"""The FHIR R4 gateway: resource model, search index and HTTP interface."""
+"""The FHIR R4 data model: resources, bundles and errors. It uses no I/O, storage or clock."""

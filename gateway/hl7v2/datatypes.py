@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Any, Final, TypeAlias
 
 from client.fhir_json import NUMBER_TEXT_MAX, Number
-from gateway.fhir.model.primitives import fault
+from gateway.fhir.primitives import fault
 from gateway.hl7v2 import codes
 from gateway.hl7v2.message import Field
 from gateway.hl7v2.resources import Moment

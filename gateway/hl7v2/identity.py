@@ -12,12 +12,12 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from client.bundle import objects_at
-from gateway.fhir.model.demographics import Demographics, changes, demographics_of, format_number
-from gateway.fhir.model.names import Resource
+from gateway.fhir.demographics import Demographics, changes, demographics_of, format_number
+from gateway.fhir.names import Resource
 from gateway.gateway import Gateway
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import PARENT, Converted, PatientNumber, Person
-from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from ledger.access.decision import target_of
 from ledger.identity.persons import are_separated, joined_to, same_person, survivor
 from ledger.ids import emergency_summary, owner_of

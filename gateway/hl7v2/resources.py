@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value
-from gateway.fhir.model.invariants import violations
-from gateway.fhir.model.names import EXTENSION, Resource
+from gateway.fhir.invariants import violations
+from gateway.fhir.names import EXTENSION, Resource
 from gateway.hl7v2.message import Problem
 
 KEY_SYSTEM: Final = "urn:medlock:hl7v2:"

@@ -13,10 +13,10 @@ from aiohttp import web
 from chain.codec import Record
 from client.models.paging import Page
 from client.models.patients import ListedAccess, ListedChange
-from gateway.fhir.model.search.entry import Entry
-from gateway.fhir.model.search.text import fold
+from gateway.fhir.search.entry import Entry
+from gateway.fhir.search.text import fold
 from gateway.http.app_key import gateway_of
-from gateway.records.record_index import RecordIndex
+from gateway.index.record_index import RecordIndex
 from ledger.access import task_queries
 from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of

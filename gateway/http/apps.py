@@ -15,10 +15,10 @@ from aiohttp import web
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
-from gateway.apps.registry import App
-from gateway.fhir.http.context import BASE
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.supported import SUPPORTED
 from gateway.http.app_key import gateway_of
+from gateway.http.fhir.context import BASE
+from gateway.signin.apps.registry import App
 from ledger import queries
 from ledger.ids import grantee_of
 from ledger.schema.fields import ConsentId

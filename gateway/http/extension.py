@@ -6,15 +6,15 @@ from typing import Final
 
 from aiohttp import web
 
-from gateway.epcis.http import context as epcis_context
-from gateway.epcis.http import errors as epcis_errors
-from gateway.epcis.http.routes import EPCIS_ROUTES
-from gateway.fhir.http import context, errors
-from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.gateway import Gateway
 from gateway.http.accesses import ACCESS_ROUTES
 from gateway.http.app_key import GATEWAY, gateway_of
 from gateway.http.apps import APP_ROUTES
+from gateway.http.epcis import context as epcis_context
+from gateway.http.epcis import errors as epcis_errors
+from gateway.http.epcis.routes import EPCIS_ROUTES
+from gateway.http.fhir import context, errors
+from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.keys import KEY_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES

@@ -17,10 +17,10 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.keys import check_public_key
 from chain.types import HEX, Milliseconds, PrincipalId, PublicKey
+from gateway.core.submitter import NoQuorum
 from gateway.http.app_key import gateway_of
-from gateway.oidc.provider import NotAccepted, ProviderError
-from gateway.oidc.sessions import SECRET_BYTES, NoRole, StaffSessions
-from gateway.submitter import NoQuorum
+from gateway.signin.oidc.provider import NotAccepted, ProviderError
+from gateway.signin.oidc.sessions import SECRET_BYTES, NoRole, StaffSessions
 from ledger.schema.identity import LeasedKind
 from node.api.auth.access import PUBLIC
 from node.api.server.bodies import read_document

@@ -11,12 +11,12 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
-from gateway.errors import ReadError
+from gateway.core.errors import ReadError
+from gateway.core.submitter import NoQuorum
 from gateway.http.app_key import gateway_of
 from gateway.http.records import read_problem
-from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
-from gateway.submitter import NoQuorum
 from ledger.ids import owner_of
 from ledger.schema.fields import CaseId
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStatus

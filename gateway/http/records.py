@@ -15,12 +15,12 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
-from gateway.errors import ReadError
-from gateway.fhir.http import errors
-from gateway.fhir.http.resources import document_reference
+from gateway.core.errors import ReadError
 from gateway.http.app_key import gateway_of
+from gateway.http.fhir import errors
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
+from gateway.repository.resources import document_reference
 from ledger.access.decision import Actor, is_suspended
 from ledger.access.patient_queries import care_plan_versions
 from ledger.ids import organization_owner

@@ -12,10 +12,10 @@ from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
-from gateway.errors import ReadError, Unavailable, Unreadable
-from gateway.follower import tip_height
+from gateway.core.errors import ReadError, Unavailable, Unreadable
+from gateway.core.follower import tip_height
+from gateway.core.submitter import Submitter
 from gateway.keys.keyring import Keyring
-from gateway.submitter import Submitter
 from ledger import queries
 from ledger.governance.succession import acting_for
 from ledger.state import decoded

@@ -8,10 +8,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from client.crypto.category import CategoryName
+from gateway.core.follower import FollowedBlock
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.database import Database, Schema
-from gateway.follower import FollowedBlock
 from gateway.keys.rights import current_name, next_end_ms
-from gateway.submitter import NoQuorum, Submitter
 from ledger.actions import Action
 from ledger.ids import OWNER_BYTES
 from ledger.records.scopes import is_erased, scope_of

@@ -14,8 +14,8 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
-from gateway.follower import BlockConsumer, FollowedBlock
-from gateway.submitter import Submitter
+from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action

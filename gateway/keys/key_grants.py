@@ -15,14 +15,14 @@ from typing import Final, NamedTuple
 from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
+from gateway.core.failures import Failures
+from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower, tip_height
+from gateway.core.submitter import Submitter
 from gateway.database import Database, cursors
 from gateway.database.sqlite import in_memory
-from gateway.failures import Failures
-from gateway.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower, tip_height
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import needed_epochs, reader_of
-from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action

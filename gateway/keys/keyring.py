@@ -12,9 +12,9 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.errors import NotARecipient, Tampered
+from gateway.core.submitter import Submitter
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
-from gateway.submitter import Submitter
 from ledger.access import patient_queries
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.record import RELEASE

@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
-from gateway.follower import BlockConsumer, FollowedBlock
+from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -26,7 +27,6 @@ from gateway.keys.rights import (
     may_be_sealed_to_old_key,
 )
 from gateway.keys.rotation import KeyRotator
-from gateway.submitter import NoQuorum, Submitter
 from ledger import queries
 from ledger.access.task_queries import identity_changes_open
 from ledger.actions import Action

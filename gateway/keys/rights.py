@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, get_args
 
 from chain.errors import Rejected
 from client.crypto.category import CategoryName
-from gateway.follower import FollowedBlock
+from gateway.core.follower import FollowedBlock
 from ledger import queries
 from ledger.access.accesses import basis_permits
 from ledger.access.decision import (

@@ -33,7 +33,9 @@ from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import seal
 from client.errors import Tampered
-from gateway.follower import BlockConsumer, FollowedBlock
+from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.submitter import Submitter
+from gateway.core.turns import Turns
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -49,8 +51,6 @@ from gateway.keys.rights import (
     standing_readers,
 )
 from gateway.keys.vault import Vault
-from gateway.submitter import Submitter
-from gateway.turns import Turns
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of

@@ -21,8 +21,8 @@ from client.wallets.key_replacement import (
     with_pending_organization_key,
 )
 from client.wallets.wallet import Wallet
-from gateway.follower import FollowedBlock
-from gateway.submitter import Submitter
+from gateway.core.follower import FollowedBlock
+from gateway.core.submitter import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import organization_of

@@ -21,7 +21,7 @@ from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.database.keys import SECRET_BYTES
-from gateway.fhir.model.demographics import Demographics, changes
+from gateway.fhir.demographics import Demographics, changes
 from gateway.records.local_log import SALVAGE_FILE
 from ledger.ids import EVENT_CATEGORY, derived_categories, owner_of
 from ledger.schema.fields import Version

@@ -13,7 +13,7 @@ from client.crypto.content import HEADER_BYTES, ContentOpener, content_id_of
 from client.epcis_reading import open_document
 from client.errors import ClientError, Tampered
 from client.reading import category_name, open_record
-from gateway.errors import Erased, TooLarge, Unavailable, Unreadable
+from gateway.core.errors import Erased, TooLarge, Unavailable, Unreadable
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordContent, RecordEntry
 from node.backend import Busy

@@ -14,8 +14,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.records.local_log import LocalLog, LocalLogBroken
-from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.actions import ACTION
 from ledger.rules import weight_of

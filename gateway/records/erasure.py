@@ -12,9 +12,9 @@ from functools import partial
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
+from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.database import Database
-from gateway.follower import BlockConsumer, FollowedBlock
-from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
@@ -22,7 +22,7 @@ from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.consortium import StorageDeclare
 from ledger.schema.person import RecordMove
 from node.backend import Busy, CopiesRemainError
-from node.objects import declared_store, fingerprint
+from node.blocks.objects import declared_store, fingerprint
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0

@@ -9,7 +9,7 @@ from itertools import product, takewhile
 from typing import Final
 
 from chain.types import PrincipalKind
-from gateway.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
+from gateway.core.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access import patient_queries

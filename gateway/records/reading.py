@@ -24,7 +24,8 @@ from typing import Final, NamedTuple, TypeVar
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
-from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
+from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
@@ -32,7 +33,6 @@ from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, cipherte
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from gateway.records.permissions import PAGE, Basis, Permissions, ReadPlan, Requester
 from gateway.records.permitted_periods import GroupKey
-from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.access.accesses import DEFERRABLE, REPEAT_MS, repeatable
 from ledger.access.decision import Actor, Decision

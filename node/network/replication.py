@@ -28,10 +28,10 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
+from node.blocks.objects import ObjectMover
 from node.network.requests import Requests
 from node.network.source import HOLDINGS_MEMBER_MAX, Source, Subject
 from node.network.wanted import COMMITTED, READ, VOTE, Wanted
-from node.objects import ObjectMover
 from node.workers import Workers
 from p2p.mesh import Channel, Mesh
 from p2p.wire import (

@@ -270,7 +270,7 @@ class Setting:
     """A setting's key in node.toml, its validator and its description.
 
     A `development` setting is accepted only on a development node. A setting that `reloads` can
-    change while the node is running (see `node.reload`); the others need a restart.
+    change while the node is running (see `node.process.reload`); the others need a restart.
     """
 
     toml: str

@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from client.files import write_atomically
+from node.health.warnings import NodeWarning
 from node.operator.directory import Directory
-from node.warnings import NodeWarning
 
 _FIX: Final = "run medlock backup create FILE --dir DIR --passphrase-file FILE"
 

@@ -25,11 +25,11 @@ from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger.schema.identity import VALIDATOR_SET
 from node.assembly import assemble, begin_chain
 from node.blocks.mempool import Mempool, MempoolLimits
+from node.health.metrics import Metrics
 from node.member import MemberNode, Parts
-from node.metrics import Metrics
 from node.node_backend import NodeBackend
-from node.peer_events import PeerEvents
-from node.software import installed_software
+from node.operator.software import installed_software
+from node.process.peer_events import PeerEvents
 from simulator.runtime.clocks import InlineWorkers, MachineClock
 from simulator.runtime.disk import Files, Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import Batch, MachineKeyValues, Tables

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from chain.codec import Value
 from chain.errors import InvalidMessage
 from consensus.messages import PACKET, Packet
-from node.peer_events import PeerEvents
+from node.process.peer_events import PeerEvents
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores

@@ -18,14 +18,14 @@ from typing import Any, Final
 from uuid import uuid4
 
 from chain.keys import Suite
+from cli.importing.sending import Sender
+from cli.importing.spool import Spool
 from client.api import Client
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import Recipient
 from client.genesis_file import load_genesis
 from client.transport import Request, Transport
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.fhir.importing.sending import Sender
-from gateway.fhir.importing.spool import Spool
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
 from testnet.bench.load import CONTENT, VALID_MS, enroll_services

@@ -16,12 +16,12 @@ from typing import Final, cast
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey, Suite
 from client.fhir_json import Number, Value
+from gateway.core.submitter import Submitter
 from gateway.database.engines import open_database
+from gateway.index.record_index import IndexItem, RecordIndex
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.permissions import Requester
-from gateway.records.record_index import IndexItem, RecordIndex
-from gateway.submitter import Submitter
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
 from ledger.schema.identity import PARAMETERS, PRINCIPAL, PrincipalEntry, ValidKey

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from gateway.database import TooCostly
-from gateway.fhir.model.search.query import decode_pairs, parse_query
+from gateway.fhir.search.query import decode_pairs, parse_query
 from testnet.bench.hospital import (
     LOINC,
     NOW_MS,

@@ -24,12 +24,12 @@ from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
+from gateway.core.submitter import Submitter
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
 from gateway.records.local_log import LocalLog
 from gateway.records.writing import DemoWallets
-from gateway.submitter import Submitter
 from ledger.actions import Action
 from ledger.prepare import prepare
 from node.api.server.app import make_app

@@ -11,16 +11,16 @@ from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.note import open_note
 from client.wallets.wallet import Wallet
+from gateway.core.failures import Failures
+from gateway.core.follower import BlockConsumer, FollowedBlock, Follower
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
-from gateway.failures import Failures
-from gateway.follower import BlockConsumer, FollowedBlock, Follower
 from gateway.gateway import Gateway
 from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
 from gateway.records.erasure import Eraser
-from gateway.records.staff_names import StaffNames
 from gateway.records.writing import DemoWallets, RecordWriter
+from gateway.signin.staff_names import StaffNames
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import access_id, new_case_id

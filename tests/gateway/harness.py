@@ -22,12 +22,12 @@ from client.builder import BuiltTransaction, Network, Provision, TransactionBuil
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
+from gateway.core.submitter import Submitter
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.local_log import LocalLog
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader
-from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action

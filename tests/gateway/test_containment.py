@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from chain.keys import EncryptionKey
 from client.wallets.wallet import card, new_wallet
-from gateway import failures
-from gateway.follower import BlockConsumer, FollowedBlock
+from gateway.core import failures
+from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.gateway import Gateway
 from ledger import queries
 from ledger.actions import Action

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from prometheus_client import generate_latest
 
-from gateway import failures as module
-from gateway import follower
-from gateway.failures import FailurePosition, Failures
-from gateway.follower import FollowedBlock
+from gateway.core import failures as module
+from gateway.core import follower
+from gateway.core.failures import FailurePosition, Failures
+from gateway.core.follower import FollowedBlock
 from ledger.schema.consent import ConsentGrant
 from node.backend import Busy
 from tests.gateway.following import Listener, failures_of, following

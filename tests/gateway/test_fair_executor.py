@@ -4,7 +4,7 @@ import asyncio
 from contextlib import closing
 from threading import Event
 
-from gateway.fair_executor import CALLER_THREADS_MAX, THREADS, FairExecutor
+from gateway.core.fair_executor import CALLER_THREADS_MAX, THREADS, FairExecutor
 from tests.gateway.harness import SOON_S
 from tests.support.waiting import async_until
 

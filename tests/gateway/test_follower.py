@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from chain.genesis import Parameters
-from gateway import follower as module
-from gateway.follower import FollowedBlock, Follower
-from gateway.submitter import NoQuorum
+from gateway.core import follower as module
+from gateway.core.follower import FollowedBlock, Follower
+from gateway.core.submitter import NoQuorum
 from ledger.actions import ACTION, kind_of
 from ledger.prepare import prepare
 from ledger.schema.consent import AccessLog, ConsentGrant, ConsentRevoke

@@ -19,11 +19,11 @@ from chain.transport import transport_certificate
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.wallets.wallet import Wallet, card, new_wallet
+from gateway.core.submitter import Submitter
 from gateway.database import DatabaseProblem
 from gateway.gateway import Gateway
 from gateway.keys.vault import Vault
 from gateway.records.local_log import LocalLog
-from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import new_case_id
@@ -32,17 +32,17 @@ from ledger.schema.consortium import StorageDeclare
 from node.assembly import assemble
 from node.backend import Busy
 from node.blocks.mempool import Mempool, MempoolLimits
+from node.blocks.objects import ObjectMover
 from node.blocks.references import catch_up_attachments, follow_block
 from node.clock import SystemClock
 from node.daemon import _open_attachments, _open_store
+from node.health.metrics import Metrics
 from node.member import Parts
-from node.metrics import Metrics
 from node.node_backend import NodeBackend
-from node.objects import ObjectMover
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import AttachmentsOfOtherHistory
-from node.peer_events import PeerEvents
+from node.process.peer_events import PeerEvents
 from node.workers import ThreadWorkers
 from storage.attachments import AttachmentStore
 from storage.protocols import Position
@@ -308,7 +308,7 @@ async def test_parts_of_any_age_end_like_an_untouched_node(
 async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gateway.failures.RETRY_S_MIN", 0.01)
+    monkeypatch.setattr("gateway.core.failures.RETRY_S_MIN", 0.01)
     pair = Pair("sqlite")
     async with pair.running(tmp_path) as gateway, background(gateway.run()):
         earlier, later = [await pair.register(gateway) for _ in range(2)]
@@ -333,8 +333,8 @@ async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes every attachment large enough to move, and shortens the pauses."""
     monkeypatch.setattr("storage.attachments.LARGE_BYTES_MIN", 1)
-    monkeypatch.setattr("gateway.failures.RETRY_S_MIN", 0.02)
-    monkeypatch.setattr("node.objects.ROUND_S", 0.02)
+    monkeypatch.setattr("gateway.core.failures.RETRY_S_MIN", 0.02)
+    monkeypatch.setattr("node.blocks.objects.ROUND_S", 0.02)
     monkeypatch.setattr("gateway.records.erasure.DECLARE_POLL_S", 0.02)
 
 
@@ -490,7 +490,7 @@ async def test_an_attestation_that_is_retried_can_use_the_listing_that_it_missed
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, meanwhile: str
 ) -> None:
     for name, value in (("ERASURE_ROUNDS", 1), ("ROUND_S", 0), ("FRESH_ROUNDS", 2)):
-        monkeypatch.setattr(f"node.objects.{name}", value)
+        monkeypatch.setattr(f"node.blocks.objects.{name}", value)
     bucket: Any = Bucket("https://s3.example/documents")
 
     async def attest(erased_ms: int) -> None:

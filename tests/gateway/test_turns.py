@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from gateway import turns
-from gateway.fhir.model.demographics import demographics_of
+from gateway.core import turns
+from gateway.fhir.demographics import demographics_of
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import patient, served
 from tests.support.waiting import TIMEOUT_S

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from client.wallets.wallet import card, new_wallet
-from gateway import failures
+from gateway.core import failures
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.rules import TABLES

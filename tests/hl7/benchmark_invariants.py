@@ -10,8 +10,8 @@ from unittest.mock import patch
 import fhirpathpy
 from fhirpathpy.models import models
 
-from gateway.fhir.model.invariants import violations
-from gateway.fhir.model.validation import parse_resource, validate
+from gateway.fhir.invariants import violations
+from gateway.fhir.validation import parse_resource, validate
 from tests.hl7.constraints import constraints, for_fhirpathpy
 from tests.hl7.package import fetch, type_name
 

@@ -1,4 +1,4 @@
-"""Converts StructureDefinition constraints to the JSON of `gateway.fhir.model.r4.Invariant`.
+"""Converts StructureDefinition constraints to the JSON of `gateway.fhir.r4.Invariant`.
 
 fhirpathpy parses the expressions, and choices of types are resolved here, so that the gateway needs
 neither a parser nor a model to evaluate them.
@@ -9,12 +9,12 @@ from typing import Any
 
 from fhirpathpy.parser import parse
 
-from gateway.fhir.model.fhirpath import compiled
+from gateway.fhir.fhirpath import compiled
 from tests.hl7.package import Json, Package, last
 
 IN_CODE = {"ctm-1", "dom-2", "dom-3", "ele-1", "obs-7", "ref-1", "txt-1", "txt-2"}
-"""Constraints that look outside their element or at XHTML. `gateway.fhir.model.validation` and
-`gateway.fhir.model.invariants` check them by hand, in linear time."""
+"""Constraints that look outside their element or at XHTML. `gateway.fhir.validation` and
+`gateway.fhir.invariants` check them by hand, in linear time."""
 _CORRECTIONS = {
     "'no-show'": "'noshow'",  # app-4: use the code from the value set
     "'something'": "'http://terminology.hl7.org/CodeSystem/consentscope'",  # ppc-2 to ppc-5
@@ -44,7 +44,7 @@ def invariants(package: Package, path: str) -> Iterator[Json]:
     """Yields the invariants of a type or backbone element, including those on its members. One that
     the gateway cannot evaluate has the expression None."""
     if path.startswith("Bundle"):
-        return  # `gateway.fhir.model.bundles` and `invariants` check what the gateway needs.
+        return  # `gateway.fhir.bundles` and `invariants` check what the gateway needs.
     for each in constraints(package.element(path)):
         yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
     for name, element in package.children(path).items():

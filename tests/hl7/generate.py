@@ -1,22 +1,22 @@
-"""Generates the JSON files in `gateway/fhir/model/r4`. Run it with `scripts/definitions`."""
+"""Generates the JSON files in `gateway/fhir/r4`. Run it with `scripts/definitions`."""
 
 import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.supported import SUPPORTED
 from tests.hl7.constraints import invariants
 from tests.hl7.package import INTEGRITY, NAME, Json, Package, fetch, last, type_name
 from tests.hl7.parameters import parameters
 
-FILE = Path(__file__).parents[2] / "gateway" / "fhir" / "model" / "r4" / "definitions.json"
+FILE = Path(__file__).parents[2] / "gateway" / "fhir" / "r4" / "definitions.json"
 ELEMENTS_FILE = FILE.with_name("elements.json")
 _FHIR_TYPE = "http://hl7.org/fhir/StructureDefinition/structuredefinition-fhir-type"
 
 
 def generate(package: Package) -> str:
-    """Returns the text of `FILE`, which decodes to `gateway.fhir.model.r4.Definitions`."""
+    """Returns the text of `FILE`, which decodes to `gateway.fhir.r4.Definitions`."""
     resources = {name: _resource(package, name) for name in sorted(SUPPORTED)}
     paths = package.reachable()
     bindings = {type_name(each): found for each in paths if (found := _bindings(package, each))}

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.supported import SUPPORTED
 from tests.support.npm import download
 
 NAME = "hl7.fhir.r4.examples@4.0.1"

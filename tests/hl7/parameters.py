@@ -1,4 +1,4 @@
-"""Converts SearchParameter resources to the JSON of `gateway.fhir.model.r4.Parameter`."""
+"""Converts SearchParameter resources to the JSON of `gateway.fhir.r4.Parameter`."""
 
 import re
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ _SEARCHED = {
     "number": "decimal integer Range",
     "uri": "uri url canonical",
 }
-"""The data types from which `gateway.fhir.model.search.extract` reads each kind of value."""
+"""The data types from which `gateway.fhir.search.extract` reads each kind of value."""
 _OWNING = ("patient", "subject", "beneficiary")
 """The parameters that identify a record's owner. R4's compartment also has `performer` etc."""
 _CAST = re.compile(r"\(([\w.]+) as (\w+)\)|([\w.]+)\.as\((\w+)\)")

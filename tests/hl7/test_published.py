@@ -11,10 +11,10 @@ import fhirpathpy
 import pytest
 from fhirpathpy.models import models
 
-from gateway.fhir.model.definitions import type_definition
-from gateway.fhir.model.invariants import violations
-from gateway.fhir.model.supported import SUPPORTED
-from gateway.fhir.model.validation import parse_resource
+from gateway.fhir.definitions import type_definition
+from gateway.fhir.invariants import violations
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import parse_resource
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults
 from tests.gateway.harness import Hospitals

@@ -12,11 +12,15 @@ PLACES = (
     "storage",
     "node",
     "gateway/*.py",
-    "gateway/fhir/export/jobs.py",
+    "gateway/repository/export/jobs.py",
     "gateway/hl7v2/mllp.py",
     "gateway/hl7v2/traffic.py",
-    "gateway/oidc",
+    "gateway/signin/oidc",
     "gateway/records",
+    "gateway/core",
+    "gateway/index",
+    "gateway/patients",
+    "gateway/signin/staff_names.py",
     "gateway/epcis/service",
 )
 """The code to scan. The rest of the gateway stores only chain data or per-request state."""
@@ -184,7 +188,7 @@ GROWING = {
         "Waiting._transactions": "HTTP requests",
         "Waiting._fresh": "FRESH_BLOCKS_MAX",
     },
-    "node/disk_space.py": {"Growth._samples": OWN},
+    "node/process/disk_space.py": {"Growth._samples": OWN},
     "node/member.py": {
         "Parts.addresses": SETTINGS,
         "MemberNode._requested": "requests",
@@ -225,13 +229,13 @@ GROWING = {
         "Wanted._asked": "wanted attachments",
         "Wanted._backing_off": "wanted attachments",
     },
-    "node/activity.py": {"ActivityLog._samples": "SAMPLES_MAX"},
-    "node/observations.py": {
+    "node/health/activity.py": {"ActivityLog._samples": "SAMPLES_MAX"},
+    "node/health/observations.py": {
         "Observations._lagging": SETTINGS,
         "Observations._verdicts": "candidate blocks",
         "Observations._recent": "RECENT_ATTACHMENTS_MAX",
     },
-    "node/evidence_pool.py": {
+    "node/validators/evidence_pool.py": {
         "EvidencePool._early": "early evidence",
         "EvidencePool._known": "kept evidence",
     },
@@ -250,15 +254,15 @@ GROWING = {
         "Traffic._counts": SETTINGS,
         "Traffic._rejections": "REJECTIONS_MAX",
     },
-    "gateway/failures.py": {
+    "gateway/core/failures.py": {
         "Failures._waiting": "gateway failures",
         "Failures._counts": OWN,
     },
-    "gateway/follower.py": {
+    "gateway/core/follower.py": {
         "_ConsumerState.queue": "QUEUED_BLOCKS_MAX",
         "Follower._states": OWN,
     },
-    "gateway/fhir/export/jobs.py": {
+    "gateway/repository/export/jobs.py": {
         "Exports._jobs": SETTINGS,
         "File.owners": OWNER,
         "Job.files": OWNER,
@@ -268,29 +272,36 @@ GROWING = {
         "Job.registered": CHAIN,
     },
     "gateway/gateway.py": {"GatewaySettings.exporters": SETTINGS, "Gateway._followers": OWN},
-    "gateway/oidc/sessions.py": {"StaffSessions._sessions": "staff sessions"},
+    "gateway/signin/oidc/sessions.py": {"StaffSessions._sessions": "staff sessions"},
     "gateway/records/access_log.py": {
         "_Call.entries": "accesses to log",
         "AccessLogger._waiting": "accesses to log",
         "AccessLogger._quota": "accesses to log",
     },
     "gateway/records/reading.py": {"AuditedReader._recent": "RECENT_MAX"},
-    "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
-    "gateway/records/inventory.py": {
+    "gateway/index/record_index.py": {"RecordIndex._being_written": CHAIN},
+    "gateway/index/search/conditions.py": {
+        "Conditions._named": CALL,
+        "Conditions.references": CALL,
+    },
+    "gateway/index/search/matches.py": {"Matches._walked": CALL, "Matches._whole": CALL},
+    "gateway/index/search/search.py": {"Compartment.without": CALL},
+    "gateway/index/search/statements.py": {"Statements._values": CALL},
+    "gateway/index/inventory.py": {
         "Inventory._owners": "OWNERS_MAX",
         "_Holdings.unindexed": "NOTED_MAX",
         "_Holdings.changed": "NOTED_MAX",
     },
-    "gateway/records/record_index_follower.py": {"RecordIndexUpdater._organizations": CHAIN},
+    "gateway/index/record_index_follower.py": {"RecordIndexUpdater._organizations": CHAIN},
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {
         "LocalLog._lines": "local log",
         "LocalLog._quota": "local log",
     },
     "gateway/records/permissions.py": {"Permissions._groups": CALL},
-    "gateway/records/pending_writes.py": {"PendingWrites._unconfirmed": OWN},
-    "gateway/turns.py": {"Claims._claimed": CALL},
-    "gateway/records/visibility.py": {"_Decisions.permitted": CALL},
+    "gateway/core/pending_writes.py": {"PendingWrites._unconfirmed": OWN},
+    "gateway/core/turns.py": {"Claims._claimed": CALL},
+    "gateway/index/visibility.py": {"_Decisions.permitted": CALL},
     "gateway/records/writing.py": {
         "Draft._new": CALL,
         "Draft.fresh": CALL,

@@ -29,7 +29,7 @@ from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from client.writing import organization_recipient
-from gateway.fhir.http.context import BASE
+from gateway.http.fhir.context import BASE
 from gateway.keys.vault import open_vault
 from ledger.ids import emergency_summary, organization_owner
 from ledger.schema.care import ErasureApprove

@@ -21,9 +21,9 @@ from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
-from node.lost_quorum import Survivor
-from node.metrics import Metrics
-from node.operator.chain_file import export_chain
+from node.health.metrics import Metrics
+from node.maintenance.chain_file import export_chain
+from node.validators.lost_quorum import Survivor
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 from storage.protocols import Store

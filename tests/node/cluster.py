@@ -18,12 +18,12 @@ from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from node.assembly import assemble, begin_chain
 from node.blocks.mempool import Mempool, MempoolLimits
+from node.blocks.objects import ObjectMover
 from node.clock import SystemClock
+from node.health.metrics import Metrics
 from node.member import MemberNode, Parts
-from node.metrics import Metrics
 from node.node_backend import NodeBackend
-from node.objects import ObjectMover
-from node.peer_events import PeerEvents
+from node.process.peer_events import PeerEvents
 from node.workers import ThreadWorkers
 from p2p.mesh import Channel, PeerAddress, PeerView
 from storage.attachments import AttachmentStore

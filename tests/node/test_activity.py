@@ -5,8 +5,8 @@ from pathlib import Path
 
 from msgspec.structs import astuple
 
-from node.activity import INTERVAL_S, SAMPLES_MAX, WINDOW_S, ActivityLog
-from node.metrics import Metrics
+from node.health.activity import INTERVAL_S, SAMPLES_MAX, WINDOW_S, ActivityLog
+from node.health.metrics import Metrics
 from tests.node.cluster import cluster
 from tests.support.waiting import async_until
 

@@ -17,11 +17,11 @@ from ledger.schema.consortium import (
     Subject,
 )
 from ledger.schema.identity import PrincipalEnroll
-from node.active_parameters import ActiveParameters
 from node.backend import Busy
+from node.blocks.active_parameters import ActiveParameters
 from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
-from node.software import warnings_of
+from node.operator.software import warnings_of
 from p2p.mesh import Channel, PeerView
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode

@@ -19,17 +19,17 @@ OBTAINED_BY = {
     "gateway/keys/keyring.py:recipients": KEPT,
     "gateway/records/contents.py:_read": "the callers of Contents are listed here",
     "gateway/records/contents.py:chunks": "the callers of Contents are listed here",
-    "gateway/records/pending_writes.py:_attachments": "it resends only what this node has uploaded",
+    "gateway/core/pending_writes.py:_attachments": "it resends only what this node has uploaded",
     "gateway/records/reading.py:_chunks": ("stream",),
     "gateway/records/reading.py:_decrypt": ("_open",),
-    "gateway/records/record_index.py:_open_and_add": ("index",),
-    "gateway/records/record_index.py:open_own": ("open_own",),
+    "gateway/index/record_index.py:_open_and_add": ("index",),
+    "gateway/index/record_index.py:open_own": ("open_own",),
     "node/api/routes/attachments.py:_open": ("get_attachment",),
     "node/api/routes/records.py:_sealed_content": ("_with_content",),
     "node/network/replication.py:_read_response": "peers get only what this node stores",
-    "node/objects.py:_move": "it moves only what this node stores",
-    "node/objects.py:_reconcile": "it checks only what this node stores",
-    "node/operator/inspection.py:_damaged_contents": "it checks only what this node stores",
+    "node/blocks/objects.py:_move": "it moves only what this node stores",
+    "node/blocks/objects.py:_reconcile": "it checks only what this node stores",
+    "node/maintenance/inspection.py:_damaged_contents": "it checks only what this node stores",
 }
 """For each function that reads attachments, the functions through which it is reached and that
 await `Backend.obtain`, or else the reason why it does not need to."""

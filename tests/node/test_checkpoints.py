@@ -11,9 +11,9 @@ from client.genesis_file import MemberList
 from client.verifier import NotVerified, verify_receipt
 from node.assembly import assemble
 from node.backend import NotReady
-from node.operator.chain_file import verify_chain
+from node.maintenance.chain_file import verify_chain
 from node.operator.errors import InvalidCheckpoint, VerificationFailed
-from node.validator_sets import check_store
+from node.validators.sets import check_store
 from simulator.simulation import Simulation
 from tests.node.chain_builder import FORGERIES, GENESIS, REAL, History, member_list
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace as changed
 
 from chain.block import Block
 from node.blocks.execution import Executed, InvalidBlock
-from node.condition import (
+from node.health.condition import (
     BEHIND_S,
     CODES,
     RECENT_S,
@@ -22,8 +22,8 @@ from node.condition import (
     common_offset,
     reasons,
 )
-from node.observations import ATTACHMENT_GRACE_S, Observations
-from node.warnings import WARNING_CODES, NodeWarning
+from node.health.observations import ATTACHMENT_GRACE_S, Observations
+from node.health.warnings import WARNING_CODES, NodeWarning
 from tests.node import cluster as clusters
 from tests.node.cluster import NAMES, Cluster, cluster
 from tests.support.waiting import async_until

@@ -8,7 +8,7 @@ import pytest
 from node import member as module
 from node.blocks.admission import Offered
 from node.member import MemberNode
-from node.peer_events import PeerEvents
+from node.process.peer_events import PeerEvents
 from p2p.mesh import Channel
 from p2p.wire import (
     BlockByHashRequest,

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.disk_space import DiskSpace
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
+from node.process.disk_space import DiskSpace
 from p2p.wire import DiskReport
 
 PERCENT_BYTES = 24 << 20

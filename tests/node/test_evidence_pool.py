@@ -10,7 +10,7 @@ from consensus.evidence import EVIDENCE, EVIDENCE_AUTHOR_MAX, Evidence, SignedVo
 from consensus.messages import MESSAGE, PACKET, Packet, Prepare, Signed
 from node.blocks.overrides import VoteOverride, accept_loss
 from node.clock import SystemClock
-from node.evidence_pool import EvidencePool
+from node.validators.evidence_pool import EvidencePool
 from p2p.wire import EvidenceShare
 from storage.votes import VoteStore
 from tests.node.cluster import NAMES, Cluster, cluster

@@ -33,15 +33,15 @@ from ledger.schema.identity import VALIDATOR_SET
 from node.blocks import engine as node_engine
 from node.blocks.execution import Executor, InvalidBlock
 from node.blocks.receipts import ReceiptWriter
-from node.lost_quorum import Adopted, Survivor, adopted_by, check_peers
-from node.operator.chain_file import ChainEntry, verify_chain
+from node.maintenance.chain_file import ChainEntry, verify_chain
 from node.operator.errors import (
     InvalidStatement,
     OperatorError,
     RecoveryRefused,
     VerificationFailed,
 )
-from node.validator_sets import check_store
+from node.validators.lost_quorum import Adopted, Survivor, adopted_by, check_peers
+from node.validators.sets import check_store
 from simulator.checks.invariants import INVARIANTS, Certified
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed

@@ -19,7 +19,7 @@ from chain.signatures import GROUP_ORDER, BatchVerifier, Claim, verdicts
 from chain.transaction import SIGNED, signing_payload
 from ledger.actions import Action
 from ledger.wellformed import check_action
-from node.native import LIBRARY, load_batch_verifier
+from node.process.native import LIBRARY, load_batch_verifier
 from tests.ledger.care_scenario import care_scenario
 from tests.ledger.governance_harness import card_of, joining
 from tests.ledger.harness import Harness

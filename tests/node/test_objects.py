@@ -18,11 +18,11 @@ from ledger.ids import organization_owner
 from ledger.schema.care import ATTESTATION
 from ledger.schema.consortium import StorageDeclare
 from node.backend import Busy
-from node.objects import ObjectMover, fingerprint, open_mover
+from node.blocks.objects import ObjectMover, fingerprint, open_mover
+from node.maintenance.inspection import inspect_directory
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
-from node.operator.inspection import inspect_directory
 from node.operator.last_backup import backup_warnings, record_backup
 from p2p.mesh import Channel
 from p2p.wire import AttachmentRequest, encode
@@ -134,8 +134,8 @@ def relay() -> Iterator[Relay]:
 
 @pytest.fixture
 def node(tmp_path: Path, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
-    monkeypatch.setattr("node.objects.ERASURE_ROUNDS", 1)
-    monkeypatch.setattr("node.objects.ROUND_S", 0)
+    monkeypatch.setattr("node.blocks.objects.ERASURE_ROUNDS", 1)
+    monkeypatch.setattr("node.blocks.objects.ROUND_S", 0)
     with closing(Node(tmp_path, relay, server().new_prefix())) as opened:
         yield opened
 
@@ -291,7 +291,7 @@ async def test_a_bucket_that_is_restored_under_a_running_node_loses_erased_objec
     assert (await node.may_attest(name(raw)), node.prefix.hashes()) == (True, set())
 
     node.prefix.put(name(raw), raw)  # Only the periodic comparison finds it after the attestation.
-    monkeypatch.setattr("node.objects.RECONCILE_ROUNDS", 2)
+    monkeypatch.setattr("node.blocks.objects.RECONCILE_ROUNDS", 2)
     for _ in range(2):
         node.mover.work()
     assert node.prefix.hashes() == set()
@@ -398,8 +398,8 @@ def test_an_object_that_was_wrong_only_for_a_while_is_taken_over_again(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If all validators use one provider, none of them may have another copy."""
-    monkeypatch.setattr("node.objects.CHECK_ROUNDS", 1)
-    monkeypatch.setattr("node.objects.RETRIED_MAX", 1)
+    monkeypatch.setattr("node.blocks.objects.CHECK_ROUNDS", 1)
+    monkeypatch.setattr("node.blocks.objects.RETRIED_MAX", 1)
     raw = node.moved()
     node.store.mark_committed([bytes(32)])  # It is lost everywhere, and first in the list.
     node.relay.fault = "altering"
@@ -529,7 +529,7 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
 ) -> None:
     monkeypatch.setattr("storage.objects.TIMEOUT_S", 10 * TIMEOUT_S)
     monkeypatch.setattr("node.member.SERVERS", 1)
-    monkeypatch.setattr("node.objects.CHECK_ROUNDS", 1 << 30)
+    monkeypatch.setattr("node.blocks.objects.CHECK_ROUNDS", 1 << 30)
     old, new = random_bytes(LARGE_BYTES_MIN), random_bytes(LARGE_BYTES_MIN)
     *holders, late = NAMES
     async with cluster(tmp_path) as four:

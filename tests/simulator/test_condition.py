@@ -5,7 +5,7 @@ from unittest.mock import Mock
 from consensus.messages import NewView, Packet, PrePrepare
 from gateway.database import DatabaseProblem
 from gateway.database.sqlite import in_memory
-from node.condition import CONSUMER_STALLED_S, STALLED_TIMEOUTS
+from node.health.condition import CONSUMER_STALLED_S, STALLED_TIMEOUTS
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
 

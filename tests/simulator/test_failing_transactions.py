@@ -176,7 +176,7 @@ def test_defect_in_the_recheck_after_a_vote_fails_only_its_transaction() -> None
             0.1, one.simulation.loop.create_task, one.node._follow_parameters()
         )
         with (
-            patch("node.active_parameters.prepare_again", recheck),
+            patch("node.blocks.active_parameters.prepare_again", recheck),
             pytest.raises(InvalidMessage, match=FAILED),
         ):
             one.result(waiter)

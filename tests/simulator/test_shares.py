@@ -353,7 +353,7 @@ def test_entries_left_by_a_member_expire(table: str, monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(name, value)
     monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
     monkeypatch.setattr("node.network.source.HOLDING_S", 20)
-    monkeypatch.setattr("node.evidence_pool.EARLY_S_MAX", 20)
+    monkeypatch.setattr("node.validators.evidence_pool.EARLY_S_MAX", 20)
     monkeypatch.setattr(ManyPrincipals, "valid_ms", 10_000)
     monkeypatch.setattr("node.network.replication.OFFERS_MEMBER_MAX", 64)
     faulty = FLOODERS[table]()

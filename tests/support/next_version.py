@@ -25,7 +25,7 @@ from ledger.schema.table import Table, binary
 from ledger.senders import Senders
 from ledger.versions import RULE_SETS, RuleSet
 from ledger.wellformed import check_action
-from node import software
+from node.operator import software
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, Translation
 from p2p.wire import CODECS, Kind, TransactionBatch
 from storage import keyspace

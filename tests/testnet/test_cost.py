@@ -14,7 +14,7 @@ from testnet.bench.cost.counts import Cost
 ROOT: Final = Path(__file__).parents[2]
 BUDGETS: Final = Path(__file__).with_name("budgets")
 WASTE: Final = {
-    "gateway/fhir/index/index.py": """
+    "gateway/index/search/index.py": """
 def wasteful_add(self, rows, listings, *more, add=Index.add):
     for _ in (listings := list(listings)):
         rows.all("SELECT 1")
@@ -69,7 +69,7 @@ def test_planted_waste_fails_the_check_and_is_named(tmp_path: Path) -> None:
         assert f"transaction under load: {count} rose" in checked.stderr
     assert "node start" not in checked.stderr
     if budgets.CALLS_ARE_COMPARABLE:
-        assert "calls from gateway/fhir/index/index.py:wasteful_add" in checked.stderr
+        assert "calls from gateway/index/search/index.py:wasteful_add" in checked.stderr
         assert "calls from node/api/routes/batch.py:_decode" in checked.stderr
 
 

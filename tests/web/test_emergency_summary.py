@@ -5,7 +5,7 @@ from typing import Any
 from playwright.sync_api import expect
 
 from client.wallets.wallet import card_code
-from gateway.fhir.model.names import ACT_CODE
+from gateway.fhir.names import ACT_CODE
 from tests.gateway.fhir.http.subjects import about, to
 from tests.network.gateways import A, B, Gateways
 from tests.web.checks import check

@@ -17,8 +17,8 @@ from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED
 from ledger.supply.queries.recalled import Place
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
-from node.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
-from node.warnings import WARNING_CODES
+from node.health.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
+from node.health.warnings import WARNING_CODES
 from web.libraries import STATIC, VENDOR, npm
 
 SOURCE = "\n".join(

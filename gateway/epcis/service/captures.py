@@ -23,6 +23,7 @@ from client.epcis.identity import event_identity
 from client.epcis.outsiders import check_return, is_return, with_file
 from client.epcis.planning import CaptureOptions, PlannedEvent, transactions
 from client.event_capture import CapturedEvent, readers_category
+from gateway.core.submitter import NoQuorum, Submitter
 from gateway.database.retry import run_with_retries
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, of_rejection
@@ -38,7 +39,6 @@ from gateway.epcis.service.jobs import (
     JobStore,
 )
 from gateway.records.writing import Destination, Draft, RecordWriter
-from gateway.submitter import NoQuorum, Submitter
 from ledger.codes import REJECTIONS
 from ledger.schema.record import RECORD
 from ledger.schema.supply_fields import Amount

@@ -34,11 +34,11 @@ from client.event_capture import (
     readers_of,
 )
 from client.wallets.key_replacement import without_pending_organization_keys
+from gateway.core.submitter import Submitter
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import EVENTS_MAX
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.records.writing import Destination
-from gateway.submitter import Submitter
 from ledger.ids import event_category
 from ledger.rules import weight_of
 from ledger.schema.goods import PRODUCT, EventContent, SupplyCapture

@@ -10,11 +10,11 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
+from gateway.core.errors import ReadError, Unavailable
+from gateway.core.submitter import Submitter
 from gateway.epcis.model.documents import ResultEvent
-from gateway.errors import ReadError, Unavailable
 from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
-from gateway.submitter import Submitter
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import DecodedState, decoded

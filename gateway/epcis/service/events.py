@@ -14,6 +14,8 @@ from typing import Final, NamedTuple
 
 from client.crypto.category import CategoryKey
 from client.event_capture import event_key as named_under
+from gateway.core.fair_executor import FairExecutor
+from gateway.core.submitter import Submitter
 from gateway.epcis.model.criteria import OneOf
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
@@ -22,8 +24,6 @@ from gateway.epcis.model.query import Query
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
 from gateway.epcis.service.event_index import Candidate, EventIndex, Position
-from gateway.fair_executor import FairExecutor
-from gateway.submitter import Submitter
 from ledger.authority import is_organization_suspended
 from ledger.state import decoded
 from node.backend import Busy

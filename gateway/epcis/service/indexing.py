@@ -14,10 +14,10 @@ from typing import Final
 
 from client.crypto.category import CategoryKey
 from client.event_capture import own_key
+from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.database import DatabaseProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
 from gateway.epcis.service.event_index import TERMS_MAX, EventIndex, Listing, Progress
-from gateway.follower import BlockConsumer, FollowedBlock
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
 from node.backend import Backend, Busy

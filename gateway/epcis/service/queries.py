@@ -6,6 +6,8 @@ from datetime import UTC, datetime
 from typing import Final
 
 from client.fhir_json import Value, canonical
+from gateway.core.submitter import Submitter
+from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.query import Query, QueryContext, from_document
 from gateway.epcis.problem import EpcisProblem, not_found
@@ -16,8 +18,6 @@ from gateway.epcis.service.stored_queries import (
     RESERVED,
     NamedQuery,
 )
-from gateway.submitter import Submitter
-from gateway.turns import Turns
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 

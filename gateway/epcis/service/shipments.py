@@ -19,13 +19,13 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event, Quantity
 from client.epcis.facts import hidden_name
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
+from gateway.core.submitter import Submitter
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile
 from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.event_documents import Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.product_keys import ProductKeys
-from gateway.submitter import Submitter
 from ledger.queries import members
 from ledger.schema.goods import ITEM, LOT, PRODUCT, VOUCHED
 from ledger.schema.supply_fields import ClassQuantity

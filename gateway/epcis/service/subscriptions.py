@@ -24,6 +24,8 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
+from gateway.core.submitter import Submitter
+from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import run_with_retries
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
@@ -40,8 +42,6 @@ from gateway.epcis.service.stored_queries import (
     TOKEN_CHARACTERS_MAX,
     Subscription,
 )
-from gateway.submitter import Submitter
-from gateway.turns import Turns
 from ledger import queries as ledger_queries
 from ledger.supply.queries.items import event
 from limits.budget import FairBudget

@@ -11,6 +11,9 @@ from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
+from gateway.core.fair_executor import FairExecutor
+from gateway.core.submitter import Submitter
+from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import RETRY_S_MAX
 from gateway.epcis.service.captures import Captures
@@ -24,12 +27,9 @@ from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.shipments import Shipments
 from gateway.epcis.service.subscriptions import Subscriptions
-from gateway.fair_executor import FairExecutor
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
-from gateway.submitter import Submitter
-from gateway.turns import Turns
 from ledger.schema.goods import EventEntry
 from limits.usage import Usage
 from node.backend import Busy

@@ -37,7 +37,7 @@ class Approval(msgspec.Struct, frozen=True):
 
 class AppConnections(Protocol):
     """The token endpoint's interface to the connections that patients have approved between their
-    apps and their records. `gateway.apps.connections.Connections` implements and documents the
+    apps and their records. The gateway's `Connections` implements and documents the
     methods."""
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None: ...

@@ -18,7 +18,7 @@ from aiohttp.typedefs import Middleware
 from chain.errors import InvalidMessage, Rejected
 from ledger.codes import INVALID, REJECTIONS
 from node.backend import Busy
-from node.condition import CUT_OFF, Reason
+from node.health.condition import CUT_OFF, Reason
 from storage.errors import AttachmentDamaged, AttachmentMissing
 
 LOG: Final = logging.getLogger("medlock.api")

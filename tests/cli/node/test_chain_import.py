@@ -19,10 +19,10 @@ from client.files import write_atomically
 from client.genesis_file import save_genesis, write_document
 from client.wallets.wallet import save_wallet
 from node.api.routes import blocks as routes
-from node.disk_space import disk_capacity
-from node.operator import chain_file
+from node.maintenance import chain_file
 from node.operator.directory import Directory
 from node.operator.keys import PASSPHRASE, SERVICE_WALLET
+from node.process.disk_space import disk_capacity
 from storage import keyspace, unfinished
 from storage.disk import RealDisk
 from storage.integrity import open_store

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from chain.text import fingerprint
-from node.condition import Reason
+from node.health.condition import Reason
 from tests.cli.member_commands import CommandNode, StaffedConsortium, save_wallets, serve_node
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 

@@ -11,7 +11,7 @@ from chain.keys import SigningKey
 from client.builder import ProxyScope
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import DISCOVERY_PATH
-from gateway.apps.registry import read_apps
+from gateway.signin.apps.registry import read_apps
 from ledger.access import patient_queries
 from ledger.access.decision import target_of
 from ledger.ids import restricted_category

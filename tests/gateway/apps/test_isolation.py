@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from gateway.fhir.http.read_interactions import READ_INTERACTIONS
-from gateway.fhir.http.routes import FHIR_ROUTES
-from gateway.fhir.model.identity import access_id, consent_id, provenance_id
+from gateway.fhir.identity import access_id, consent_id, provenance_id
 from gateway.http.extension import extension_of
+from gateway.http.fhir.read_interactions import READ_INTERACTIONS
+from gateway.http.fhir.routes import FHIR_ROUTES
 from ledger.access.patient_queries import accesses_of
 from node.api.server.app import ROUTES
 from tests.fuzz.probes import Probe, Secret, attempts, guesses, outline, resource

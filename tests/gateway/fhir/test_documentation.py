@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 
 from client import fhir_json
-from gateway.fhir.model import bundles, narrative, outcome, planning, primitives
-from gateway.fhir.model.supported import SUPPORTED
-from gateway.fhir.model.validation import DEPTH_MAX, ELEMENTS_MAX
+from gateway.fhir import bundles, narrative, outcome, planning, primitives
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX
 from ledger.schema.fields import CATEGORIES_MAX
 
 ROOT = Path(__file__).parents[3]
@@ -21,7 +21,7 @@ def test_documents_every_type() -> None:
 
 def test_documents_every_error_code() -> None:
     sources = [
-        *(ROOT / "gateway" / "fhir" / "model").glob("*.py"),
+        *(ROOT / "gateway" / "fhir").glob("*.py"),
         ROOT / "client" / "fhir_json.py",
     ]
     for source in sources:
@@ -46,6 +46,6 @@ def test_documented_limits_are_correct() -> None:
 
 
 def test_documents_every_medlock_urn() -> None:
-    named = (ROOT / "gateway" / "fhir" / "model" / "names.py").read_text()
+    named = (ROOT / "gateway" / "fhir" / "names.py").read_text()
     for urn in re.findall(r'"(urn:medlock:[a-z:]+)"', named):
         assert urn in PAGE, urn

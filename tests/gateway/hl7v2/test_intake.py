@@ -15,13 +15,14 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from client.builder import Provision
-from gateway import follower
+from gateway.core import follower, index_status
 from gateway.database import DatabaseProblem, retry
-from gateway.fhir.http.negotiation import Prefer
 from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
-from gateway.records import index_status, patient_repairs, record_index_follower
+from gateway.http.fhir.negotiation import Prefer
+from gateway.index import record_index_follower
+from gateway.patients import repairs
 from ledger import queries
 from ledger.access import decision, patient_queries
 from ledger.access.task_queries import identity_changes, identity_changes_open
@@ -400,7 +401,7 @@ async def test_messages_during_a_join_wait_and_then_follow_the_card(
         return written
 
     with monkeypatch.context() as moving:
-        moving.setattr(patient_repairs, "_CHUNK_VERSIONS", 2)
+        moving.setattr(repairs, "_CHUNK_VERSIONS", 2)
         moving.setattr(harness.b.gateway.writer, "write", write_and_receive)
         await approve(harness, change)
         await agree(harness, change)

@@ -8,7 +8,7 @@ import pytest
 
 from client.builder import Provision
 from client.wallets.wallet import load_wallet
-from gateway.records import patient_repairs
+from gateway.patients import repairs
 from ledger.schema.identity_change import IdentityComplete
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
@@ -58,7 +58,7 @@ async def test_messages_wait_for_a_move_that_a_restart_interrupts(
             stuck.set()
             await asyncio.Event().wait()
 
-        monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
+        monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
         monkeypatch.setattr(writer, "write", once)
         card = await complete_join(ward)
         await stuck.wait()

@@ -16,7 +16,7 @@ from unittest.mock import Mock
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gateway import follower
+from gateway.core import follower
 from gateway.database import DatabaseProblem, retry
 from gateway.hl7v2 import mllp
 from gateway.hl7v2.credentials import Credentials

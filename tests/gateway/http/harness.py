@@ -18,13 +18,13 @@ from client.builder import Provision, TransactionBuilder
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
+from gateway.core.submitter import Submitter
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
-from gateway.oidc.provider import OidcSettings
 from gateway.records.writing import DemoWallets
-from gateway.submitter import Submitter
+from gateway.signin.oidc.provider import OidcSettings
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from node.api.auth.registered_keys import RegisteredKeys

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.http.ledger_resources import LEDGER_TYPES
-from gateway.fhir.http.routes import FHIR_ROUTES
-from gateway.fhir.model.identity import to_consent
-from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
+from gateway.fhir.identity import to_consent
+from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
 from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
+from gateway.http.fhir.routes import FHIR_ROUTES
+from gateway.repository.ledger_resources import LEDGER_TYPES
 from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
 from ledger.access.decision import READER_KINDS

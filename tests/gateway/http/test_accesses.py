@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from client.wallets.wallet import card, new_wallet
-from gateway.fhir.model.identity import instant
+from gateway.fhir.identity import instant
 from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.http.harness import Harness, Hospital, patient, transaction

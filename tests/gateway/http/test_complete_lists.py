@@ -8,10 +8,10 @@ from unittest.mock import create_autospec
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.http import everything
-from gateway.fhir.index import search
-from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.search.parameters import parameters_of
+from gateway.index.search import search
 from gateway.records.permissions import Permissions
+from gateway.repository import everything
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.person import PatientMerge, PatientSeparate

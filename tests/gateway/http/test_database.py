@@ -11,13 +11,12 @@ from typing import Any
 
 import pytest
 
-from gateway import follower
+from gateway.core import follower, index_status
 from gateway.database import Database, DatabaseProblem, retry
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE, EpcisSettings
+from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.keys import key_grants
-from gateway.records import index_status
-from gateway.records.record_index_follower import RecordIndexUpdater
 from ledger.schema.record import RECORD
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
 from tests.gateway.following import attested, on_disk

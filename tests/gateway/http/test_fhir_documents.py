@@ -5,10 +5,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from gateway.fhir.http import transactions
-from gateway.fhir.model import planning
-from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir import planning
+from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
+from gateway.fhir.supported import SUPPORTED
+from gateway.repository import transactions
 from ledger.access.decision import target_of
 from ledger.ids import restricted_category
 from ledger.state import decoded

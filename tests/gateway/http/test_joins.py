@@ -11,9 +11,9 @@ from client.fhir_json import canonical
 from client.wallets.wallet import card as wallet_card
 from client.wallets.wallet import new_wallet
 from gateway.epcis.service.supply import DEFAULTS
-from gateway.fhir.http.client_ids import ledger_id
-from gateway.records import patient_repairs
+from gateway.patients import repairs
 from gateway.records.contents import ciphertexts
+from gateway.repository.client_ids import ledger_id
 from ledger import queries
 from ledger.access.patient_queries import erasure
 from ledger.ids import emergency_summary, restricted_category
@@ -149,7 +149,7 @@ async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_rest
         stuck.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
+    monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
     monkeypatch.setattr(harness.b.gateway.writer, "write", once)
     assert await warned(card, harness.a) == {False}
     await approve(harness, change)

@@ -7,7 +7,7 @@ from contextvars import ContextVar
 
 import pytest
 
-from gateway.fhir.http.context import BASE
+from gateway.http.fhir.context import BASE
 from ledger.ids import new_case_id
 from ledger.schema.care import CarePlanPropose, CarePlanRespond
 from storage.errors import ObjectStoreProblem

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.wallets.wallet import card, new_wallet
-from gateway.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
-from gateway.oidc.sessions import SESSION_MS, TICKET_MS
+from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
+from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate

@@ -7,7 +7,7 @@ import pytest
 
 from node.api.auth import authentication
 from node.backend import Busy
-from node.condition import Reason
+from node.health.condition import Reason
 from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import served

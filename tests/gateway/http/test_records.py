@@ -6,7 +6,7 @@ import pytest
 
 from client.builder import Provision
 from client.wallets.wallet import recipient
-from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger.schema.care import CarePlanRespond
 from storage.packs import PackFiles

@@ -8,7 +8,7 @@ import pytest
 from chain.errors import Rejected
 from client.builder import Provision
 from client.wallets.wallet import card, new_wallet
-from gateway.follower import FollowedBlock
+from gateway.core.follower import FollowedBlock
 from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.care import EmergencyClose

@@ -9,7 +9,7 @@ import pytest
 from client.crypto.category import CategoryName
 from client.fhir_json import canonical
 from gateway.epcis.service.supply import DEFAULTS
-from gateway.records import patient_repairs
+from gateway.patients import repairs
 from ledger import queries
 from ledger.access.decision import is_restricted
 from ledger.access.task_queries import identity_changes_open
@@ -79,7 +79,7 @@ async def test_separation_lists_the_records_that_it_does_not_examine(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: int
 ) -> None:
     father, son, observations = await shared(harness)
-    monkeypatch.setattr(patient_repairs, "RECORDS_MAX", limit)
+    monkeypatch.setattr(repairs, "RECORDS_MAX", limit)
     body = {"patient": father[:32], "other": None, "records": [son]}
     reply = await repaired(harness, "separate", body)
     assert reply.status == 200, reply.body
@@ -343,7 +343,7 @@ async def test_interrupted_move_resumes_after_a_restart(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     father, son, made = await shared(harness)
-    monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
+    monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
     body = {"patient": father[:32], "other": None, "records": [son]}
     proposed = (await repair(harness, "separate", body)).document
     writer, stuck = harness.a.gateway.writer, asyncio.Event()
@@ -372,7 +372,7 @@ async def test_large_separation_becomes_several_changes_and_keeps_its_references
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     father, son, _ = await shared(harness)
-    monkeypatch.setattr(patient_repairs, "MOVED_RECORDS_MAX", 1)
+    monkeypatch.setattr(repairs, "MOVED_RECORDS_MAX", 1)
     body = {"patient": father[:32], "other": None, "records": [son]}
     other = (await repaired(harness, "separate", body)).document["other"]
     ((_, second, _),) = identity_changes_open(harness.solo.store.state, "hospital-a", 9)

@@ -6,7 +6,7 @@ import pytest
 
 from client.builder import ProxyScope
 from client.wallets.wallet import card, new_wallet, recipient
-from gateway.follower import BlockReader
+from gateway.core.follower import BlockReader
 from ledger.access.accesses import REPEAT_MS
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke

@@ -12,8 +12,8 @@ from client.crypto.category import open_category_key
 from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.keys.resealing import KeyResealer, complete_due_changes
-from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
+from gateway.signin.staff_names import ReaderIntroducer
 from ledger.access import patient_queries
 from ledger.identity import changes
 from ledger.schema.identity_change import IDENTITY_CHANGE

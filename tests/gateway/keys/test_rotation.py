@@ -5,9 +5,9 @@ import pytest
 from client.crypto.category import CategoryName
 from client.errors import NotARecipient
 from client.wallets.wallet import recipient
-from gateway import follower
+from gateway.core import follower
+from gateway.core.follower import FollowedBlock
 from gateway.database import Database
-from gateway.follower import FollowedBlock
 from gateway.keys import expiry
 from ledger import queries
 from ledger.access import patient_queries

@@ -3,7 +3,7 @@
 from random import Random
 
 from client.crypto.category import CategoryKey, CategoryName, new_category_key
-from gateway.fhir.model.demographics import Demographics
+from gateway.fhir.demographics import Demographics
 from gateway.keys.vault import Vault
 
 OURS = b"our organization"

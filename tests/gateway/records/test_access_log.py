@@ -6,8 +6,8 @@ import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
+from gateway.core.submitter import NoQuorum
 from gateway.records.access_log import WAITING_MAX, AccessLogger, Logged
-from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from node.backend import Busy
 from tests.gateway.harness import SOON_S, Harness

@@ -8,10 +8,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 from client.builder import AccessClaim
+from gateway.core.submitter import NoQuorum
 from gateway.records import deferred as module
 from gateway.records.deferred import DeferredAccesses, LineRejectedError
 from gateway.records.local_log import LOG_FILE
-from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from tests.gateway.harness import Harness

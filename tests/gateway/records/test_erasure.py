@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 
 from client.wallets.wallet import recipient
-from gateway.fhir.model.demographics import Demographics
-from gateway.follower import Follower
+from gateway.core.follower import Follower
+from gateway.fhir.demographics import Demographics
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.schema.care import ErasureApprove

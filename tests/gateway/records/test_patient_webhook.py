@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from client.builder import AccessClaim
 from client.wallets.wallet import card, new_wallet
-from gateway.records import patient_webhook
-from gateway.records.patient_webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
+from gateway.patients import webhook as patient_webhook
+from gateway.patients.webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
 from ledger.schema.person import PatientMerge
 from tests.gateway.following import Consumers, log
 from tests.gateway.harness import Harness

@@ -8,14 +8,15 @@ from typing import Any, get_args
 
 import pytest
 
+from gateway.core.follower import FollowedBlock
 from gateway.database import Database, Rows, Schema, cursors
-from gateway.fhir.index.tables import SCHEMA as SEARCH_SCHEMA
-from gateway.follower import FollowedBlock
+from gateway.index import visibility
+from gateway.index.search.tables import SCHEMA as SEARCH_SCHEMA
+from gateway.index.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
 from gateway.keys.rights import IDENTITY_ACTIONS
-from gateway.records import permitted_periods, visibility
+from gateway.records import permitted_periods
 from gateway.records.permissions import Requester
 from gateway.records.permitted_periods import ALWAYS, ANY_STAFF, GroupKey, PermittedPeriods
-from gateway.records.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
 from ledger.access.decision import Target, decide_for_staff, target_of
 from ledger.actions import Action
 from ledger.execute import Execution
@@ -408,4 +409,4 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     )
     # Which step completes an identity change depends on who has signed, so all steps are followed.
     changing |= IDENTITY_ACTIONS
-    assert changing == set(AFFECTED_PATIENTS), "update gateway.records.visibility.AFFECTED_PATIENTS"
+    assert changing == set(AFFECTED_PATIENTS), "update gateway.index.visibility.AFFECTED_PATIENTS"

@@ -8,7 +8,7 @@ from client.builder import Provision
 from client.crypto.category import seal_category_key
 from client.crypto.content import content_id_of, seal_content
 from client.wallets.wallet import recipient
-from gateway.errors import (
+from gateway.core.errors import (
     Denied,
     Erased,
     Retracted,
@@ -17,11 +17,11 @@ from gateway.errors import (
     Unknown,
     Unreadable,
 )
-from gateway.fhir.http.resources import resource_of
-from gateway.fhir.model.demographics import Demographics
+from gateway.fhir.demographics import Demographics
 from gateway.records import reading
 from gateway.records.permissions import Group, Requester
 from gateway.records.reading import AuditedReader
+from gateway.repository.resources import resource_of
 from ledger.access import patient_queries
 from ledger.access.accesses import REPEAT_MS
 from ledger.ids import new_case_id

@@ -4,7 +4,7 @@ import pytest
 
 from client.builder import Provision
 from client.wallets.wallet import recipient
-from gateway.errors import Unavailable
+from gateway.core.errors import Unavailable
 from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Sequence
 from typing import cast
 
-from gateway.follower import FollowedBlock
-from gateway.records.record_index import RecordIndex
-from gateway.records.record_index_follower import RecordIndexUpdater
+from gateway.core.follower import FollowedBlock
+from gateway.index.record_index import RecordIndex
+from gateway.index.record_index_follower import RecordIndexUpdater
 from ledger.ids import new_record_id, organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
 from node.backend import FollowedAction

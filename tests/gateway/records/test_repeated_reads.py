@@ -9,7 +9,7 @@ import pytest
 
 from chain.keys import SigningKey
 from client.builder import Provision
-from gateway.errors import Denied, Erased, Unavailable
+from gateway.core.errors import Denied, Erased, Unavailable
 from gateway.records import local_log
 from gateway.records.deferred import GATHER_MS, DeferredAccesses
 from gateway.records.local_log import LOG_FILE, LocalLogBroken

@@ -8,7 +8,7 @@ import pytest
 from client.builder import ProxyScope
 from client.errors import NotARecipient
 from client.wallets.wallet import card, new_wallet
-from gateway.records.staff_names import ReaderIntroducer, read_names
+from gateway.signin.staff_names import ReaderIntroducer, read_names
 from ledger.access import patient_queries
 from ledger.schema.consent import ProxyRevoke
 from tests.gateway.following import Consumers, log, name_for, names_in
@@ -31,7 +31,7 @@ async def test_reader_is_disclosed_to_the_patient_once(
 ) -> None:
     (record,) = await harness.register(b"{}")
     # The former proxy sorts first, and must not use up the only place.
-    monkeypatch.setattr("gateway.records.staff_names.PROXIES_MAX", 1)
+    monkeypatch.setattr("gateway.signin.staff_names.PROXIES_MAX", 1)
     proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(2)]
     former, guardian = sorted(proxies, key=lambda each: each.principal)
     for proxy in (guardian, former):

@@ -10,8 +10,8 @@ from chain.errors import Rejected
 from client.errors import NotARecipient
 from client.files import write_atomically
 from client.wallets.wallet import load_wallet
+from gateway.core.submitter import NoQuorum
 from gateway.records.writing import Destination
-from gateway.submitter import NoQuorum
 from ledger import queries
 from ledger.ids import new_case_id, organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest

@@ -9,7 +9,7 @@ from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, chec
 from chain.validators import VALIDATORS_MAX
 from client import api
 from client.crypto import category, note
-from gateway import submitter
+from gateway.core import submitter
 from ledger.governance.membership import READY_MS_MAX
 from ledger.rules import RULES, Lane, weight_of
 from ledger.schema.consent import AccessLog, ConsentGrant

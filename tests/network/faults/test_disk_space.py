@@ -11,8 +11,8 @@ import pytest
 
 from client.errors import ApiError
 from ledger.schema.consortium import OrganizationSuspend
-from node.disk_space import disk_capacity
 from node.operator.directory import Directory
+from node.process.disk_space import disk_capacity
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, Testnet, medlock, running
 from tests.network.reconfigured import log, restart

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from client import endpoints
-from node.disk_space import disk_capacity
 from node.operator.directory import Directory
+from node.process.disk_space import disk_capacity
 from testnet.plan import free_ports
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways

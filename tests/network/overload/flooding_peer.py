@@ -14,7 +14,7 @@ from pathlib import Path
 
 from node.operator.config import split_address
 from node.operator.directory import Directory
-from node.software import installed_software
+from node.operator.software import installed_software
 from p2p.limits import Limits
 from p2p.mesh import Channel, PeerAddress
 from p2p.network import Network

@@ -45,8 +45,8 @@ node.api.auth.assertions.JTI_MAX = 2_048
 """
 """Only a campaign takes the time for the 32,768 sign-ins that fill the real tables."""
 LOWER_LIMITS = f"""
-import gateway.fhir.http.patient_searches, gateway.records.access_log, gateway.records.local_log
-gateway.fhir.http.patient_searches.WAITING_MAX = {2 * PATIENTS}
+import gateway.repository.patient_searches, gateway.records.access_log, gateway.records.local_log
+gateway.repository.patient_searches.WAITING_MAX = {2 * PATIENTS}
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
 gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
 gateway.records.local_log.REPEATED_LINES_MAX = 0

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.bundles import ENTRIES_MAX
+from gateway.fhir.bundles import ENTRIES_MAX
 from node.operator.founding import NEW_NETWORK
 from testnet.bench.machine import cpu_time_s
 from testnet.creation import PATIENT_SYSTEMS

@@ -16,7 +16,7 @@ from fhirpy.base.exceptions import ResourceNotFound
 
 from client.transport import make_assertion
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.fhir.http.context import BASE
+from gateway.http.fhir.context import BASE
 from tests.network.harness import Testnet
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S

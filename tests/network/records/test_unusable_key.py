@@ -16,9 +16,9 @@ from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 UNCHECKED = """
-import chain.keys, gateway.failures
+import chain.keys, gateway.core.failures
 chain.keys._is_x25519 = lambda public: True
-gateway.failures.RETRY_S_MIN = 2.0
+gateway.core.failures.RETRY_S_MIN = 2.0
 """
 """Runs in each node at startup, and makes its ledger accept any key of the right length. It also
 shortens the retry delay, which applies if the kill makes the gateway process the block again."""

@@ -26,7 +26,7 @@ from client.builder import TransactionBuilder
 from client.crypto.category import CategoryName, Recipient, new_category_key, seal_category_key
 from client.errors import ApiError
 from client.transport import Request
-from gateway.fhir.http.context import BASE
+from gateway.http.fhir.context import BASE
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.rules import attachments_of

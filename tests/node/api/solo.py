@@ -38,8 +38,8 @@ from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.references import follow_block, tombstones
 from node.blocks.waiting import Waiting
-from node.condition import Reason
-from node.metrics import Metrics
+from node.health.condition import Reason
+from node.health.metrics import Metrics
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 

@@ -15,7 +15,7 @@ from node.api.routes.blocks import _block
 from node.blocks.admission import Admitted
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Entry
-from node.operator.chain_file import verify_chain
+from node.maintenance.chain_file import verify_chain
 from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import (
     admission,

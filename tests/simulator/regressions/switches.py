@@ -20,8 +20,8 @@ from consensus.replica import Replica
 from consensus.tip import Tip
 from node.blocks.engine import Engine
 from node.blocks.execution import Executor
-from node.health import Health
 from node.member import PENDING_ATTACHMENT_MS_MAX, MemberNode
+from node.readiness import Health
 from simulator.cluster import Violation
 from simulator.simulation import NotReached
 from storage import keyspace

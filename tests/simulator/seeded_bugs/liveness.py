@@ -11,9 +11,9 @@ from consensus.abstention import Abstention
 from consensus.candidates import Candidates
 from consensus.relay import RelayTable
 from consensus.replica import Replica
-from node.evidence_pool import EvidencePool
 from node.network.replication import Replication
 from node.network.sync import Sync
+from node.validators.evidence_pool import EvidencePool
 from p2p.wire import BlockRange
 from simulator.faults.swarm import FaultProfile
 from tests.simulator.seeded_bugs.bug import Bug, with_profile

@@ -16,9 +16,9 @@ from ledger.queries import parameters_in
 from ledger.schema.consortium import ActivationEntry
 from ledger.state import EntryReader
 from ledger.versions import RULE_SETS
-from node import software
-from node.active_parameters import ActiveParameters
+from node.blocks.active_parameters import ActiveParameters
 from node.blocks.waiting import Waiting
+from node.operator import software
 from p2p.mesh import Channel
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
@@ -149,7 +149,7 @@ def _not_checked_again(patch: pytest.MonkeyPatch) -> None:
     def relabelled(prepared: Prepared, parameters: Parameters) -> Prepared:
         return structs.replace(prepared, rules_version=parameters.rules_version)
 
-    patch.setattr("node.active_parameters.prepare_again", relabelled)
+    patch.setattr("node.blocks.active_parameters.prepare_again", relabelled)
 
 
 def _dropped_silently(patch: pytest.MonkeyPatch) -> None:
@@ -157,14 +157,14 @@ def _dropped_silently(patch: pytest.MonkeyPatch) -> None:
 
 
 def _never_stops(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("node.active_parameters.check_software", lambda *_: None)
+    patch.setattr("node.blocks.active_parameters.check_software", lambda *_: None)
 
 
 def _stops_at_the_vote(patch: pytest.MonkeyPatch) -> None:
     def patched(own: SoftwareVersion, version: int, activation: ActivationEntry | None) -> None:
         software.check_software(own, activation.version if activation else version, activation)
 
-    patch.setattr("node.active_parameters.check_software", patched)
+    patch.setattr("node.blocks.active_parameters.check_software", patched)
 
 
 def _converts_early(patch: pytest.MonkeyPatch) -> None:
@@ -195,7 +195,7 @@ def _limit_of_genesis(patch: pytest.MonkeyPatch) -> None:
         limit = PARAMETERS.block_transactions_max
         return structs.replace(parameters_in(state), block_transactions_max=limit)
 
-    patch.setattr("node.active_parameters.parameters_in", parameters)
+    patch.setattr("node.blocks.active_parameters.parameters_in", parameters)
 
 
 def _window_follows(patch: pytest.MonkeyPatch) -> None:

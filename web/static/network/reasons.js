@@ -1,4 +1,4 @@
-/** Shows why a node is not ready (`node/condition.py`) and how to fix it. */
+/** Shows why a node is not ready (`node/health/condition.py`) and how to fix it. */
 
 import { Details, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";

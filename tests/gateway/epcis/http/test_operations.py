@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gateway.epcis.http.routes import EPCIS_ROUTES
+from gateway.http.epcis.routes import EPCIS_ROUTES
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,

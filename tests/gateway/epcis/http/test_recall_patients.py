@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from gateway.epcis.http.routes import EPCIS_ROUTES
+from gateway.http.epcis.routes import EPCIS_ROUTES
 from node.api.routes.supply import ROUTES as SUPPLY_ROUTES
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,

@@ -1,6 +1,6 @@
 """Tests the access rules of the EPCIS routes and their OpenAPI description."""
 
-from gateway.epcis.http.routes import EPCIS_ROUTES
+from gateway.http.epcis.routes import EPCIS_ROUTES
 from node.api.auth.access import Scope
 from node.api.server.limits import URL_BYTES_MAX
 from tests.gateway.epcis.epcis_client import EpcisClient, Harness, members_in, problem

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.references import references
+from gateway.fhir.references import references
 from ledger.schema.record import RECORD
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal

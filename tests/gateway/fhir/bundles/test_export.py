@@ -14,14 +14,14 @@ from chain.keys import Suite
 from client.builder import Provision
 from client.fhir_json import parse
 from client.wallets.wallet import card, new_wallet
-from gateway.fhir.export import job as export_job
-from gateway.fhir.export import jobs
-from gateway.fhir.model import names
-from gateway.fhir.model.identity import access_id, consent_id, provenance_id
-from gateway.fhir.model.references import references
-from gateway.fhir.model.validation import validate
+from gateway.fhir import names
+from gateway.fhir.identity import access_id, consent_id, provenance_id
+from gateway.fhir.references import references
+from gateway.fhir.validation import validate
 from gateway.records import reading
 from gateway.records.permissions import Requester
+from gateway.repository.export import job as export_job
+from gateway.repository.export import jobs
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.access.patient_queries import accesses_of

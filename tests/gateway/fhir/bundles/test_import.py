@@ -20,13 +20,13 @@ from typing import Any
 import apsw
 import pytest
 
+from cli.importing import files, sending
+from cli.importing.spool import Spool
 from cli.output import SHOW_PROGRESS_AFTER_S
 from client.transport import Request, Response, Transport
+from gateway.core import index_status
+from gateway.core.submitter import VALIDITY_MS
 from gateway.database.errors import DatabaseProblem
-from gateway.fhir.importing import files, sending
-from gateway.fhir.importing.spool import Spool
-from gateway.records import index_status
-from gateway.submitter import VALIDITY_MS
 from ledger.queries import record
 from ledger.schema.record import RECORD
 from node.backend import Busy

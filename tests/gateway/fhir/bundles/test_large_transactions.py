@@ -9,13 +9,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.names import CATEGORY
 from gateway.records import writing
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, observation, patient, served, transaction
 
 NO_WALLETS = {"Prefer": "no-demo-wallet"}
-COUNTED = ("gateway.fhir.model.", "gateway.fhir.http.", "gateway.records.known_patients")
+COUNTED = (
+    "gateway.fhir.",
+    "gateway.http.fhir.",
+    "gateway.repository.",
+    "gateway.patients.known_patients",
+)
 
 
 def admissions(count: int) -> Any:

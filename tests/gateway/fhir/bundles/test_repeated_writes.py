@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from chain.transaction import SIGNED
 from client.api import Client
+from gateway.core.submitter import VALIDITY_MS
 from gateway.database import DatabaseProblem
 from gateway.database.sqlite import DATABASE_FILE
-from gateway.submitter import VALIDITY_MS
 from ledger.schema.consortium import GatewayMark
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.policies import DAY_MS

@@ -6,10 +6,10 @@ import pytest
 
 from client.fhir_json import parse
 from client.wallets.wallet import recipient
-from gateway.fhir.model.names import CATEGORY
-from gateway.fhir.model.references import references
-from gateway.fhir.model.validation import validate
-from gateway.fhir.summary import operation
+from gateway.fhir.names import CATEGORY
+from gateway.fhir.references import references
+from gateway.fhir.validation import validate
+from gateway.repository.summary import operation
 from tests.gateway.http.harness import Harness, Reply, observation, patient, synthea, transaction
 from tests.support.samples import FHIR
 

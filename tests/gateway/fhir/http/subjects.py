@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.names import CATEGORY
 from tests.gateway.http.harness import Harness, transaction
 from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
 

@@ -4,7 +4,7 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator
 from typing import Any
 
-from gateway.fhir.http.binary_parts import BinaryParts
+from gateway.http.fhir.binary_parts import BinaryParts
 from tests.gateway.http.harness import Harness
 from tests.support.randomness import random_bytes
 

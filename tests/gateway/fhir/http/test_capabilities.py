@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.patches import JSON_PATCH
+from gateway.fhir.patches import JSON_PATCH
 from node.api.server.bodies import FORM
 from tests.gateway.fhir.model.minimal import fhirpath
 from tests.gateway.http.exports import allow, exported

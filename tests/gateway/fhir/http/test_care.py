@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from gateway.fhir.http.resources import document_reference
 from gateway.records.permissions import Requester
+from gateway.repository.resources import document_reference
 from ledger.ids import new_case_id
 from ledger.schema.care import (
     CarePlanPropose,

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.model.categories import CategoryRules
-from gateway.fhir.model.identity import provenance_id
-from gateway.fhir.model.names import ACT_CODE, CATEGORY
+from gateway.fhir.categories import CategoryRules
+from gateway.fhir.identity import provenance_id
+from gateway.fhir.names import ACT_CODE, CATEGORY
 from gateway.plugin import category_rules_of
 from ledger import queries
 from ledger.access.decision import target_of

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.index import search
+from gateway.index.search import search
 from ledger.ids import restricted_category
 from tests.gateway.fhir.http.subjects import owner, to, write
 from tests.gateway.http.harness import Harness, Hospital, observation, patient

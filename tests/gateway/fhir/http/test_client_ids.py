@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.names import CATEGORY
+from gateway.fhir.names import CATEGORY
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 from tests.gateway.http.helpers import erase
 from tests.support.waiting import async_until

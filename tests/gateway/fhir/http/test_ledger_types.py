@@ -5,8 +5,8 @@ from base64 import b64decode
 import pytest
 
 from chain.receipt import RECEIPT
-from gateway.fhir.http import ledger_resources
-from gateway.fhir.model.identity import provenance_id
+from gateway.fhir.identity import provenance_id
+from gateway.repository import ledger_resources
 from ledger.schema.consent import ACCESS_REQUEST
 from tests.gateway.http.harness import Harness
 from tests.gateway.http.sample_resources import proposed

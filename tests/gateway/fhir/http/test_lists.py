@@ -4,9 +4,10 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.http import patient_searches
-from gateway.records import reading, visibility
-from gateway.records.visibility import RowFilter
+from gateway.index import visibility
+from gateway.index.visibility import RowFilter
+from gateway.records import reading
+from gateway.repository import patient_searches
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 from tests.gateway.http.sample_resources import ABOUT_LIZ
 

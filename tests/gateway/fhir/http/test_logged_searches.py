@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.http import patient_searches
-from gateway.fhir.http.routes import FHIR_ROUTES
-from gateway.fhir.model.identity import provenance_id
+from gateway.fhir.identity import provenance_id
+from gateway.http.fhir.routes import FHIR_ROUTES
+from gateway.repository import patient_searches
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessEntry
 from ledger.schema.fields import Period

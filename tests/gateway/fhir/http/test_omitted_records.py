@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from client.wallets.wallet import recipient
+from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.records import reading
-from gateway.records.record_index_follower import RecordIndexUpdater
 from tests.gateway.http.harness import Harness, Reply, observation
 
 LISTS = (

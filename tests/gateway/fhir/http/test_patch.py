@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from gateway.fhir.model.patches import JSON_PATCH
+from gateway.fhir.patches import JSON_PATCH
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from tests.gateway.http.harness import Harness, Reply, observation, patient

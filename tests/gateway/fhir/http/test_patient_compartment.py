@@ -9,8 +9,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from client.wallets.wallet import Wallet, recipient
-from gateway.fhir.model.names import CATEGORY
-from gateway.fhir.model.search.query import Query
+from gateway.fhir.names import CATEGORY
+from gateway.fhir.search.query import Query
 from gateway.gateway import GatewaySettings
 from gateway.records.permissions import Requester
 from ledger.access import patient_queries

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from client.fhir_json import Number, canonical, parse
-from gateway.fhir.model.definitions import type_definition
-from gateway.fhir.model.search.parameters import parameters_of
-from gateway.fhir.model.supported import SUPPORTED
-from gateway.fhir.model.validation import validate
+from gateway.fhir.definitions import type_definition
+from gateway.fhir.search.parameters import parameters_of
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import validate
 from tests.gateway.fhir.http.subjects import PUBLIC
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.http.harness import JSON, Harness

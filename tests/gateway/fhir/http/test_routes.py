@@ -1,6 +1,6 @@
 """The access rules of the FHIR routes, and their presence in the OpenAPI document."""
 
-from gateway.fhir.http.routes import FHIR_ROUTES
+from gateway.http.fhir.routes import FHIR_ROUTES
 from tests.gateway.http.harness import Harness
 from tests.support.openapi import KEYWORDS, TYPES, schemas_in
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from client.builder import Provision
+from gateway.index.visibility import Visibility
 from gateway.records import permitted_periods
-from gateway.records.visibility import Visibility
 from ledger.schema.fields import Period
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, Hospital, observation, served

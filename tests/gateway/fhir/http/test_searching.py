@@ -2,7 +2,7 @@
 
 import pytest
 
-from gateway.fhir.http import patient_searches
+from gateway.repository import patient_searches
 from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.support.samples import FHIR
 

@@ -5,8 +5,8 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from gateway.fhir.http import everything
 from gateway.records.contents import Contents
+from gateway.repository import everything
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.fields import Period
 from tests.gateway.fhir.http.subjects import about, to

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.http.ledger_resources import LEDGER_TYPES
-from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
+from gateway.fhir.supported import SUPPORTED
+from gateway.repository.ledger_resources import LEDGER_TYPES
 from ledger.access import patient_queries
 from tests.gateway.fhir.http.subjects import (
     PUBLIC,

@@ -9,11 +9,11 @@ import pytest
 
 from client.builder import Provision
 from client.wallets.wallet import recipient
+from gateway.core import index_status
+from gateway.core.follower import FollowedBlock
 from gateway.epcis.service.supply import DEFAULTS
-from gateway.fhir.http import ledger_resources
-from gateway.follower import FollowedBlock
-from gateway.records import index_status
-from gateway.records.record_index_follower import RecordIndexUpdater
+from gateway.index.record_index_follower import RecordIndexUpdater
+from gateway.repository import ledger_resources
 from tests.gateway.fhir.http.subjects import about, owner, to, write
 from tests.gateway.http.harness import Harness, hospital, observation, patient
 from tests.gateway.http.patients import repaired

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from gateway.fhir.model.definitions import type_definition
+from gateway.fhir.definitions import type_definition
 from tests.gateway.http.harness import Harness, patient, transaction
 from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
 from tests.support.samples import FHIR

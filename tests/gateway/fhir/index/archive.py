@@ -7,9 +7,9 @@ from typing import Any
 
 from client.fhir_json import Value, parse
 from gateway.database import Database
-from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
-from gateway.fhir.model.search.query import Query, decode_pairs, parse_query
+from gateway.fhir.search.extract import extract
+from gateway.fhir.search.index import Position, SearchItem, SearchResult
+from gateway.fhir.search.query import Query, decode_pairs, parse_query
 from tests.gateway.fhir.index.stored import Permissions, Stored
 
 NOW_MS = 1_700_000_000_000

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from gateway.database import Database
-from gateway.fhir.index.conditions import Conditions
+from gateway.index.search.conditions import Conditions
 from tests.support.databases import ENGINES, new_database
 
 

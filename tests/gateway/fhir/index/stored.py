@@ -5,11 +5,11 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from gateway.database import Database
-from gateway.fhir.index.index import TABLES, Index
-from gateway.fhir.index.search import Compartment, Search
-from gateway.fhir.index.statements import ReaderFilter, one_of
-from gateway.fhir.model.search.index import Group, Position, SearchItem, SearchResult
-from gateway.fhir.model.search.query import Query
+from gateway.fhir.search.index import Group, Position, SearchItem, SearchResult
+from gateway.fhir.search.query import Query
+from gateway.index.search.index import TABLES, Index
+from gateway.index.search.search import Compartment, Search
+from gateway.index.search.statements import ReaderFilter, one_of
 
 
 class Permissions(NamedTuple):

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.index.tables import Origin, RowBuilder
-from gateway.fhir.model.search.extract import REMEMBERED_MAX, Extractor, extract, identifier_token
+from gateway.fhir.search.extract import REMEMBERED_MAX, Extractor, extract, identifier_token
+from gateway.index.search.tables import Origin, RowBuilder
 from tests.gateway.fhir.index.archive import BOB, HOSPITAL_A, HOSPITAL_B, LIZ, value
 
 ORIGIN = Origin(LIZ, HOSPITAL_A, HOSPITAL_A, public=False)

@@ -12,12 +12,12 @@ import pytest
 from client.bundle import read_entries
 from client.fhir_json import canonical
 from gateway.database import Database
-from gateway.fhir.model.search.entry import ENTRY, Entry
-from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import SearchItem
-from gateway.fhir.model.search.parameters import Parameter, parameters_of
-from gateway.fhir.model.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS
-from gateway.fhir.model.search.references import reference_key
+from gateway.fhir.search.entry import ENTRY, Entry
+from gateway.fhir.search.extract import extract
+from gateway.fhir.search.index import SearchItem
+from gateway.fhir.search.parameters import Parameter, parameters_of
+from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS
+from gateway.fhir.search.references import reference_key
 from tests.gateway.fhir.index.archive import (
     EVERYTHING,
     GENERAL,

@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gateway.database import Database
-from gateway.fhir.index import matches, search
-from gateway.fhir.index.index import PastVersion
-from gateway.fhir.index.statements import ReaderFilter, exists
-from gateway.fhir.index.tables import LISTS, Keys, first_id, sortable
-from gateway.fhir.model.search.index import Position, Version
-from gateway.fhir.model.search.problem import SearchProblem
+from gateway.fhir.search.index import Position, Version
+from gateway.fhir.search.problem import SearchProblem
+from gateway.index.search import matches, search
+from gateway.index.search.index import PastVersion
+from gateway.index.search.statements import ReaderFilter, exists
+from gateway.index.search.tables import LISTS, Keys, first_id, sortable
 from tests.gateway.fhir.index.archive import (
     BOB,
     EVERYTHING,

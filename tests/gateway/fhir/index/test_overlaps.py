@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from gateway.database import Database
-from gateway.fhir.model.search.extract import VALUES_MAX
+from gateway.fhir.search.extract import VALUES_MAX
 from tests.gateway.fhir.index.archive import HOSPITAL_A, NOW_MS, Archive
 
 

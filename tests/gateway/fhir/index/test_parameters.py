@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 
 from gateway.database import Database
-from gateway.fhir.model.definitions import type_definition
-from gateway.fhir.model.r4 import Path
-from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX
-from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.parameters import TYPES, parameters_of
-from gateway.fhir.model.search.problem import SearchProblem
-from gateway.fhir.model.search.text import soundex_codes
+from gateway.fhir.definitions import type_definition
+from gateway.fhir.r4 import Path
+from gateway.fhir.search.entry import ENTRY, ENTRY_BYTES_MAX
+from gateway.fhir.search.extract import extract
+from gateway.fhir.search.parameters import TYPES, parameters_of
+from gateway.fhir.search.problem import SearchProblem
+from gateway.fhir.search.text import soundex_codes
 from tests.gateway.fhir.index.archive import Archive, query_of, value
 
 

@@ -8,13 +8,13 @@ from typing import Any, cast
 import pytest
 
 from gateway.database import Database, Rows
-from gateway.fhir.index import matches, search
-from gateway.fhir.index.search import Search
-from gateway.fhir.index.stamps import latest_stamp
-from gateway.fhir.index.statements import ReaderFilter
-from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import Position, SearchItem
-from gateway.records import visibility
+from gateway.fhir.search.extract import extract
+from gateway.fhir.search.index import Position, SearchItem
+from gateway.index import visibility
+from gateway.index.search import matches, search
+from gateway.index.search.search import Search
+from gateway.index.search.stamps import latest_stamp
+from gateway.index.search.statements import ReaderFilter
 from testnet.bench.hospital import LOINC, pseudonym, records_of
 from tests.gateway.fhir.index.archive import NOW_MS, query_of
 from tests.gateway.fhir.index.stored import Stored

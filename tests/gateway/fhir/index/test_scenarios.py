@@ -3,8 +3,8 @@
 import pytest
 
 from gateway.database import Database
-from gateway.fhir.index import search as search_module
-from gateway.fhir.index.search import Compartment
+from gateway.index.search import search as search_module
+from gateway.index.search.search import Compartment
 from tests.gateway.fhir.index.archive import (
     BOB,
     GENERAL,

@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gateway.database import Database
-from gateway.fhir.index import matches
-from gateway.fhir.index.conditions import Conditions
-from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import SearchItem, SearchResult
+from gateway.fhir.search.extract import extract
+from gateway.fhir.search.index import SearchItem, SearchResult
+from gateway.index.search import matches
+from gateway.index.search.conditions import Conditions
 from tests.gateway.fhir.index.archive import (
     BOB,
     EVERYTHING,

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from client.fhir_json import Value, parse
-from gateway.fhir.model.bundles import BundleRequest, Entry, read_bundle
-from gateway.fhir.model.outcome import FhirProblem
-from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
-from gateway.fhir.model.planning import (
+from gateway.fhir.bundles import BundleRequest, Entry, read_bundle
+from gateway.fhir.outcome import FhirProblem
+from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
+from gateway.fhir.planning import (
     Lookup,
     Plan,
     plan,

@@ -5,7 +5,7 @@ from importlib import import_module
 from typing import Any
 
 from client.fhir_json import Value, parse
-from gateway.fhir.model.validation import validate
+from gateway.fhir.validation import validate
 
 MINIMAL: dict[str, dict[str, Any]] = {
     "Patient": {"name": [{"use": "usual", "given": ["A"]}], "contact": [{"name": {"text": "B"}}]},

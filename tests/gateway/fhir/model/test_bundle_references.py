@@ -3,13 +3,13 @@
 import pytest
 
 from client.fhir_json import Value, canonical
-from gateway.fhir.model.bundles import read_bundle
-from gateway.fhir.model.meta import without_server_elements
-from gateway.fhir.model.ownership import KnownPatient, NewPatient, OwnOrganization
-from gateway.fhir.model.planning import (
+from gateway.fhir.bundles import read_bundle
+from gateway.fhir.meta import without_server_elements
+from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
+from gateway.fhir.planning import (
     lookups,
 )
-from gateway.fhir.model.references import references
+from gateway.fhir.references import references
 from tests.gateway.fhir.model.bundle_harness import (
     BASE,
     KNOWN,

@@ -9,16 +9,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from client.fhir_json import Value, parse
-from gateway.fhir.model.bundles import (
+from gateway.fhir.bundles import (
     ENTRIES_MAX,
     EntryResponse,
     location,
     read_bundle,
     response_bundle,
 )
-from gateway.fhir.model.outcome import FhirProblem, problem
-from gateway.fhir.model.ownership import KnownPatient, NewPatient, OwnOrganization
-from gateway.fhir.model.planning import (
+from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.ownership import KnownPatient, NewPatient, OwnOrganization
+from gateway.fhir.planning import (
     Lookup,
     lookups,
     plan,

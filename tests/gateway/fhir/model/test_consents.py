@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from client.builder import Provision
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.model import consents
-from gateway.fhir.model.identity import FOREVER_MS, consent_id
-from gateway.fhir.model.names import Member, Principal
-from gateway.fhir.model.outcome import FhirProblem
-from gateway.fhir.model.validation import validate
+from gateway.fhir import consents
+from gateway.fhir.identity import FOREVER_MS, consent_id
+from gateway.fhir.names import Member, Principal
+from gateway.fhir.outcome import FhirProblem
+from gateway.fhir.validation import validate
 from ledger.ids import organization_owner
 from ledger.schema.consent import ConsentEntry, RequestEntry
 from ledger.schema.fields import Period

@@ -4,14 +4,14 @@ import subprocess
 import sys
 
 from client.fhir_json import Value
-from gateway.fhir.model.definitions import (
+from gateway.fhir.definitions import (
     Definition,
     resource_definition,
     type_definition,
 )
-from gateway.fhir.model.primitives import is_primitive
-from gateway.fhir.model.supported import SUPPORTED
-from gateway.fhir.model.validation import CODES, CODINGS, SYSTEMS
+from gateway.fhir.primitives import is_primitive
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import CODES, CODINGS, SYSTEMS
 from tests.gateway.fhir.model.minimal import model_of
 
 
@@ -62,8 +62,8 @@ def test_loading_the_sample_types_uses_little_memory(
     kinds = sorted({str(each["resourceType"]) for each in sample_resources})
     program = (
         "import resource, sys\n"
-        "from gateway.fhir.model.definitions import resource_definition, type_definition\n"
-        "from gateway.fhir.model.validation import validate\n"
+        "from gateway.fhir.definitions import resource_definition, type_definition\n"
+        "from gateway.fhir.validation import validate\n"
         "before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss\n"
         "def load(definition, seen):\n"
         "    for each in definition.elements.values():\n"

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.demographics import (
+from gateway.fhir.demographics import (
     NUMBERS_MAX,
     Demographics,
     contradictions,

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fhir.model import identity
+from gateway.fhir import identity
 
 FHIR_ID = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.fhirpath import fields_read
-from gateway.fhir.model.invariants import violations
-from gateway.fhir.model.r4 import R4
+from gateway.fhir.fhirpath import fields_read
+from gateway.fhir.invariants import violations
+from gateway.fhir.r4 import R4
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults, resource
 

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from client.fhir_json import Value, canonical, parse
-from gateway.fhir.model import audit, careplans, provenance
-from gateway.fhir.model.capability import capability_statement
-from gateway.fhir.model.identity import case_id, consent_id, instant, provenance_id
-from gateway.fhir.model.names import Member, Principal
-from gateway.fhir.model.supported import SUPPORTED
-from gateway.fhir.model.validation import validate
+from gateway.fhir import audit, careplans, provenance
+from gateway.fhir.capability import capability_statement
+from gateway.fhir.identity import case_id, consent_id, instant, provenance_id
+from gateway.fhir.names import Member, Principal
+from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.validation import validate
 from ledger.ids import access_id
 from ledger.schema.care import CarePlanEntry
 from ledger.schema.consent import AccessedContent, AccessEntry, DisputeEntry

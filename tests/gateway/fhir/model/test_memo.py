@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.model.memo import ENTRIES_MAX, JSON_BYTES_MAX
-from gateway.fhir.model.validation import DEPTH_MAX, ELEMENTS_MAX, BundleScope, Resource, validate
+from gateway.fhir.memo import ENTRIES_MAX, JSON_BYTES_MAX
+from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX, BundleScope, Resource, validate
 from tests.gateway.fhir.model.bundle_harness import (
     PATIENT,
     bundle,

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from selectolax.lexbor import LexborHTMLParser
 
 from client.fhir_json import Value
-from gateway.fhir.model import narrative
-from gateway.fhir.model.narrative import DEPTH_MAX, fault, sanitize
+from gateway.fhir import narrative
+from gateway.fhir.narrative import DEPTH_MAX, fault, sanitize
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import canonical, parse
-from gateway.fhir.model.outcome import (
+from gateway.fhir.outcome import (
     ISSUES_MAX,
     FhirProblem,
     Issue,
@@ -15,7 +15,7 @@ from gateway.fhir.model.outcome import (
     outcome,
     problem,
 )
-from gateway.fhir.model.validation import validate
+from gateway.fhir.validation import validate
 from ledger.access.decision import WHY, Decision
 from ledger.codes import REJECTIONS
 

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from client.fhir_json import canonical, parse
-from gateway.fhir.model.outcome import FhirProblem
-from gateway.fhir.model.patches import OPERATIONS_MAX, patched
+from gateway.fhir.outcome import FhirProblem
+from gateway.fhir.patches import OPERATIONS_MAX, patched
 from tests.gateway.fhir.model.minimal import fhirpath
 
 PHONE, EMAIL = {"system": "phone", "value": "Secret"}, {"system": "email", "value": "a@b"}

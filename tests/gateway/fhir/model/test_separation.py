@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from gateway.fhir.model.separation import StoredRecord, separate_records, with_new_ids
+from gateway.fhir.separation import StoredRecord, separate_records, with_new_ids
 
 P, Q = b"p" * 16, b"q" * 16
 

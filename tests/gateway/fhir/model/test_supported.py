@@ -5,16 +5,16 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from gateway.fhir.model.definitions import type_definition
-from gateway.fhir.model.ownership import (
+from gateway.fhir.definitions import type_definition
+from gateway.fhir.ownership import (
     ADMINISTRATIVE_TYPES,
     PARTY_ELEMENTS,
     SHAREABLE_TYPES,
     SUBJECT_ELEMENTS,
 )
-from gateway.fhir.model.r4 import R4
-from gateway.fhir.model.search.parameters import TYPES, code_first, parameters_of
-from gateway.fhir.model.supported import SUPPORTED
+from gateway.fhir.r4 import R4
+from gateway.fhir.search.parameters import TYPES, code_first, parameters_of
+from gateway.fhir.supported import SUPPORTED
 
 ROOT = Path(__file__).parents[4]
 
@@ -35,7 +35,7 @@ def test_no_other_code_lists_the_types() -> None:
         if file.suffix in {".py", ".js"} and "node_modules" not in file.parts
         if ordinary.search(file.read_text("utf-8"))
     ]
-    assert naming == ["gateway/fhir/model/supported.py"]
+    assert naming == ["gateway/fhir/supported.py"]
 
 
 def patient_elements(kind: str, above: tuple[str, ...] = ()) -> Iterator[str]:

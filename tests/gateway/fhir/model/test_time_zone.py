@@ -6,9 +6,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from gateway.fhir.model import consents
-from gateway.fhir.model.identity import to_milliseconds
-from gateway.fhir.model.search.ranges import parse_date, zone_edition
+from gateway.fhir import consents
+from gateway.fhir.identity import to_milliseconds
+from gateway.fhir.search.ranges import parse_date, zone_edition
 from gateway.plugin import time_zone_of
 from node.operator.config import NodeConfig, load
 from node.operator.errors import OperatorError

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from client.fhir_json import Value, canonical
-from gateway.fhir.model.definitions import resource_definition
-from gateway.fhir.model.outcome import ISSUES_MAX, FhirProblem
-from gateway.fhir.model.validation import DEPTH_MAX, ELEMENTS_MAX, parse_resource, validate
+from gateway.fhir.definitions import resource_definition
+from gateway.fhir.outcome import ISSUES_MAX, FhirProblem
+from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX, parse_resource, validate
 from tests.gateway.fhir.model.minimal import MINIMAL, faults, resource
 
 

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry
-from gateway.fhir.model.search.extract import VALUES_MAX, extract
-from gateway.fhir.model.search.parameters import TYPES, parameters_of
-from gateway.fhir.model.search.ranges import (
+from gateway.fhir.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry
+from gateway.fhir.search.extract import VALUES_MAX, extract
+from gateway.fhir.search.parameters import TYPES, parameters_of
+from gateway.fhir.search.ranges import (
     OPEN_HIGH_MS,
     OPEN_LOW_MS,
     approximate,
@@ -18,7 +18,7 @@ from gateway.fhir.model.search.ranges import (
     parse_date,
     parse_number,
 )
-from gateway.fhir.model.search.text import fold, fold_code
+from gateway.fhir.search.text import fold, fold_code
 from tests.gateway.fhir.index.archive import value
 
 DAY_MS = 86_400_000

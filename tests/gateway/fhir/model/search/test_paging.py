@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gateway.fhir.model.search.index import Position
-from gateway.fhir.model.search.paging import AGE_MS_MAX, open_position, seal_position
-from gateway.fhir.model.search.problem import SearchProblem
+from gateway.fhir.search.index import Position
+from gateway.fhir.search.paging import AGE_MS_MAX, open_position, seal_position
+from gateway.fhir.search.problem import SearchProblem
 from tests.gateway.fhir.index.archive import NOW_MS, query_of
 
 KEY = b"k" * 32

@@ -5,15 +5,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from gateway.fhir.model.search.criteria import (
+from gateway.fhir.search.criteria import (
     Filter,
     ReferenceOperand,
     TextOperand,
     TokenOperand,
     parameters,
 )
-from gateway.fhir.model.search.problem import SearchProblem
-from gateway.fhir.model.search.query import (
+from gateway.fhir.search.problem import SearchProblem
+from gateway.fhir.search.query import (
     COUNT_MAX,
     PARAMETERS_MAX,
     QUERY_CHARACTERS_MAX,

@@ -1,6 +1,6 @@
 """Resources are trimmed to the requested elements and tagged SUBSETTED."""
 
-from gateway.fhir.model.search.summary import SUBSETTED, subset
+from gateway.fhir.search.summary import SUBSETTED, subset
 from tests.gateway.fhir.index.archive import value
 
 LIZ = value(

@@ -1,0 +1,253 @@
+"""Sends the resources of an import to the gateway, in transactions that are safe to repeat.
+
+Each resource is written under a fixed client-assigned id, so a committed one is never created
+twice. Each transaction also has an idempotency key derived from its content, in case it is repeated
+while the first attempt is still waiting for a quorum.
+"""
+
+import asyncio
+import hmac
+import re
+from collections.abc import Callable, Iterator, Sequence
+from http import HTTPStatus
+from itertools import chain, groupby
+from typing import Any, BinaryIO, Final
+
+from chain.transaction import APPROVALS_MAX
+from cli.importing.spool import ORGANIZATION, Row, Spool
+from client.errors import ApiError
+from client.fhir_json import compact
+from client.transport import Request, Transport
+from client.wire import IDEMPOTENCY_HEADER
+from gateway.fhir.bundles import Resource
+from gateway.fhir.identity import PATIENT_ALIAS
+
+RESOURCES_MAX: Final = 450
+BYTES_MAX: Final = 1 << 20
+"""The maximum number of bytes in a transaction. One resource, or one cycle of references, may
+exceed this."""
+SHARED_BYTES_MAX: Final = 150_000
+"""The maximum number of bytes in a transaction with several patients. Up to this size, the
+encrypted records are sent inline, so the other nodes need not fetch each one."""
+CONCURRENT_REQUESTS: Final = 4
+KEY_BYTES: Final = 32
+_REJECTED: Final = (400, 403, 404, 405, 409, 410, 412, 413, 422)
+_FATAL: Final = ("auth.", "http.no_such_path", "organization.", "sender.")
+"""The prefixes of the error codes that abort the import, because every resource would fail."""
+_MAY_PASS: Final = frozenset(
+    {"reference.unknown", "reference.in_use", "reference.not_identifying", "condition.none"}
+)
+"""The error codes that may no longer apply once another resource is written or deleted."""
+_KNOWN: Final = "patient.other_id"
+_ENTRY: Final = re.compile(r"Bundle\.entry\[(\d+)\](?:\.resource)?\.?(.*)")
+_NEXT_OWNERS: Final = """
+SELECT owner, count(*), sum(size), max(type = 'Patient') FROM resource
+    WHERE state = 'new' AND owner > ? GROUP BY owner ORDER BY owner LIMIT ?
+"""
+Cycles = list[list[Row]]
+"""Groups of resources that must be written together. Each comes after the groups it refers to."""
+
+
+class Sender:
+    """Sends the resources that an import has collected in `spool` to the gateway.
+
+    The file `journal` lets a repeated import skip committed transactions. It stores their hashes,
+    keyed with `secret`. The progress callback `advance` is called for each finished resource.
+    """
+
+    def __init__(
+        self,
+        spool: Spool,
+        transport: Transport,
+        secret: bytes,
+        journal: BinaryIO,
+        advance: Callable[[], None],
+    ) -> None:
+        self._spool, self._transport, self._secret = spool, transport, secret
+        self._journal, self._advance = journal, advance
+
+    async def run(self) -> None:
+        """Writes all resources, then applies the deletions. Raises `ApiError` if the node fails."""
+        spool = self._spool
+        while key := self._journal.read(KEY_BYTES):
+            spool.run("REPLACE INTO committed VALUES (?)", key)
+        for state in ("new", "deleted"):
+            spool.run("UPDATE resource SET state = 'new' WHERE state = ?", state)
+            await self._by_owner()
+            # One patient's resource may wait for another's, or several may wait for each other.
+            before = None
+            while before != (before := spool.count("state = 'waiting'")):
+                spool.run("UPDATE resource SET state = 'new' WHERE state = 'waiting'")
+                await self._by_owner()
+                if before == spool.count("state = 'waiting'"):
+                    spool.run("UPDATE resource SET state = 'new' WHERE state = 'waiting'")
+                    await self._send_all([None])
+            select = "SELECT name, place, problem FROM resource WHERE state = 'waiting' LIMIT 1"
+            while found := spool.run(select):
+                ((name, place, problem),) = found
+                spool.move(name, "waiting", "done")
+                spool.reject(place, problem)
+                self._advance()
+
+    async def _by_owner(self) -> None:
+        await self._send_all([ORGANIZATION])
+        groups = self._groups()
+
+        async def work() -> None:
+            for owners in groups:
+                await self._send_all(owners)
+
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(CONCURRENT_REQUESTS):
+                tasks.create_task(work())
+
+    def _groups(self) -> Iterator[list[str]]:
+        """Yields lists of patients whose resources together fit into one transaction. A patient
+        with more resources than that is yielded alone."""
+        owners = [ORGANIZATION]
+        # On a test network, each new patient's demo wallet approves the transaction.
+        while found := self._spool.run(_NEXT_OWNERS, owners[-1], APPROVALS_MAX):
+            owners, count, size = [], 0, 0
+            for owner, more, more_bytes, has_patient in found:
+                count, size = count + more, size + more_bytes
+                # The gateway assigns a resource without a subject to the transaction's only
+                # Patient, so owners with and without a Patient must not share a transaction.
+                is_alike = has_patient == found[0][3]
+                if owners and (not is_alike or count > RESOURCES_MAX or size > SHARED_BYTES_MAX):
+                    break
+                owners.append(owner)
+            yield owners
+
+    async def _send_all(self, owners: Sequence[str | None]) -> None:
+        cycles: Cycles = []
+        count = size = 0
+        for cycle in chain.from_iterable(map(self._spool.ordered, owners)):
+            more = sum(each.size for each in cycle)
+            if count + len(cycle) > RESOURCES_MAX or size + more > BYTES_MAX:
+                await self._send(cycles)
+                cycles, count, size = [], 0, 0
+            cycles.append(cycle)
+            count, size = count + len(cycle), size + more
+        await self._send(cycles)
+
+    async def _send(self, cycles: Cycles) -> None:
+        """Sends resources in one transaction, and retries without those that the gateway rejects.
+        Each item of `cycles` is one resource, or several that refer to each other in a cycle."""
+        known: set[str] = set()
+        while rows := self._spool.queued([*chain.from_iterable(cycles)]):
+            issues = await self._commit(rows, known)
+            rows += [each for each in rows if each.name in known]
+            places = [_ENTRY.match(each["expression"][0]) for each in issues]
+            parts = [list(it) for _, it in groupby(cycles, lambda cycle: cycle[0].owner)]
+            if len(parts) == 1 and not all(places):  # Halve it to find the cause or to fit.
+                parts = [
+                    it for it in (cycles[: len(cycles) // 2], cycles[len(cycles) // 2 :]) if it
+                ]
+            if len(parts) > 1 and any(_code(each) != _KNOWN for each in issues):
+                for part in parts:
+                    await self._send(part)
+                return
+            for issue, place in zip(issues, places, strict=True):
+                code, row = _code(issue), rows[int(place[1]) if place else 0]
+                if code == _KNOWN and row.name not in known:
+                    known.add(row.name)
+                    continue
+                where = f" at {place[2]}" if place and place[2] else ""
+                cycle = next(each for each in cycles if row in each)
+                self._fail(row, cycle, code, f"{code}{where}: {issue['details']['text']}")
+
+    async def _commit(self, rows: list[Row], known: set[str]) -> list[Any]:
+        """Posts `rows` as one FHIR transaction, and returns the issues if the gateway rejects it.
+        `known` names the Patients among them that the gateway already has under another id."""
+        entries = [self._entry(each, is_known=each.name in known) for each in rows]
+        entries += [_alias(each) for each in rows if each.name in known]
+        body = compact({"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        key = hmac.digest(self._secret, body, "sha256")
+        if self._spool.run("SELECT 1 FROM committed WHERE key = ?", key):
+            for row in rows:
+                self._finish(row, "existing" if row.size else "deleted")
+            return []
+        headers = {"Content-Type": "application/fhir+json", IDEMPOTENCY_HEADER: key.hex()}
+        reply = await self._transport.call(
+            Request("POST", "/fhir/R4", {}, body, headers, _REJECTED)
+        )
+        if reply.status != HTTPStatus.OK:
+            return _issues(reply.document(), reply.status)
+        # The gateway does not resolve a name in an attachment's URL.
+        by_id = {each.name for each in rows if each.type == "Binary"}
+        for row, entry in zip(rows, reply.document()["entry"], strict=False):
+            is_new = entry["response"]["status"].startswith("201")
+            self._finish(row, "created" if is_new else "existing" if row.size else "deleted")
+            if row.name in by_id and row.size:
+                stored = entry["response"]["location"].partition("/_history/")[0]
+                self._spool.run("UPDATE resource SET stored = ? WHERE name = ?", stored, row.name)
+        if not by_id:
+            self._journal.write(key)
+        return []
+
+    def _entry(self, row: Row, *, is_known: bool) -> Resource:
+        if not row.size:
+            return {"request": {"method": "DELETE", "url": row.name}}
+        resource = self._spool.resource(row)
+        request: Resource = {"method": "PUT", "url": row.name}
+        if is_known:  # A conditional create keeps the Patient that has this patient number.
+            request = {"method": "POST", "url": row.type, "ifNoneExist": f"_id={resource['id']}"}
+        entry: Resource = {"resource": resource, "request": request}
+        return entry | {"fullUrl": row.name} if row.type == "Binary" else entry
+
+    def _fail(self, row: Row, cycle: list[Row], code: str, problem: str) -> None:
+        """Removes the rejected resource `row` from the import, along with those that depend on it,
+        such as the others in its `cycle` of references. `code` and `problem` describe the error."""
+        is_erased = code.endswith(".erased")
+        if not self._spool.queued([row]):
+            return
+        if code == "resource.unknown" and not row.size:
+            self._finish(row, "deleted")
+            return
+        rows = [row] if is_erased else cycle
+        failed: Iterator[tuple[Row, str]] = ((each, problem) for each in rows)
+        if code == "patient.erased" or any(each.name == row.owner for each in rows):
+            # The patient's other resources could be misfiled, or register an erased patient again.
+            rest = "import.patient_rejected: the resource's Patient was rejected"
+            failed = chain(failed, ((each, rest) for each in self._spool.of_owner(row.owner)))
+        for each, text in failed:
+            if is_erased:
+                self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", each.name)
+                self._finish(each, "erased")
+            elif code in _MAY_PASS:
+                self._spool.move(each.name, "queued", "waiting", text)
+            elif self._spool.move(each.name, "queued", "done"):
+                self._spool.reject(each.place, text)
+                self._advance()
+
+    def _finish(self, row: Row, outcome: str) -> None:
+        self._spool.counts[outcome] += self._spool.move(row.name, "queued", "done")
+        self._advance()
+
+
+def _alias(patient: Row) -> Resource:
+    """Returns a bundle entry for an imported Patient whom the gateway already knows. The entry
+    stores a Basic resource that makes the imported id another id of the known patient."""
+    alias = PATIENT_ALIAS + patient.name.partition("/")[2]
+    resource: Resource = {
+        "resourceType": "Basic",
+        "id": alias,
+        "code": {"text": "Link to records imported from another system"},
+        "subject": {"reference": patient.name},
+    }
+    return {"resource": resource, "request": {"method": "PUT", "url": f"Basic/{alias}"}}
+
+
+def _code(issue: Any) -> str:
+    return str(issue["details"]["coding"][0]["code"])
+
+
+def _issues(outcome: Any, status: int) -> list[Any]:
+    """Returns the errors in an OperationOutcome. Raises `ApiError` instead if the failure is not
+    specific to the resources sent, such as a failed sign-in."""
+    issues = [each for each in outcome.get("issue", ()) if each["severity"] == "error"]
+    if not issues or _code(issues[0]).startswith(_FATAL):
+        code = _code(issues[0]) if issues else f"http.{status}"
+        fix = "use the node and a service wallet of an organization that may write records"
+        raise ApiError(code, "the node does not accept this import", fix, status=status)
+    return issues

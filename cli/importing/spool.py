@@ -1,0 +1,403 @@
+"""Sorts the resources of an import by owner and by their references, in a temporary database.
+
+The database file is encrypted with a key that is never stored, and is unlinked once it is open.
+"""
+
+# ruff: noqa: S608 - statements are joined from constants
+
+import json
+import os
+import re
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import unquote
+
+import apsw
+
+from chain.errors import InvalidMessage
+from cli.importing.files import Item, data_files, items
+from client.bundle import objects_at
+from client.fhir_json import Number, Value, compact
+from gateway.fhir.bundles import Resource
+from gateway.fhir.definitions import resource_definition
+from gateway.fhir.demographics import contradictions, demographics_of
+from gateway.fhir.identity import ID, to_record
+from gateway.fhir.meta import is_ledgers, with_meta
+from gateway.fhir.names import CATEGORY
+from gateway.fhir.ownership import (
+    PRIVATE,
+    PUBLIC,
+    REVEALING_TYPES,
+    SHAREABLE_TYPES,
+    has_tag,
+    is_revealing,
+    mentions,
+    subjects,
+)
+from gateway.fhir.references import relative, type_of
+from gateway.fhir.supported import SUPPORTED
+
+ORGANIZATION: Final = ""
+"""The owner recorded for the organization's own resources. Other owners are patients."""
+Report = Callable[[str, str], None]
+"""A function that receives a rejected resource's input location, and the error's code and text."""
+# `load` has already validated the input, so this decoder need not be strict.
+_DECODER: Final = json.JSONDecoder(parse_float=Number, parse_int=Number)
+
+# A resource's `name` is `Type/id` at the gateway. Its `state` goes from `new` through `queued` to
+# `done`, or to `waiting` with a `problem` that other resources may solve. One that is skipped,
+# deleted or erased has the `size` 0. A `link` is a reference, and an `alias` is another name.
+_SCHEMA: Final = """
+CREATE TABLE resource (name TEXT UNIQUE, type, place, state, owner, is_shareable, is_adoptable,
+    stored, problem, size);
+CREATE INDEX resource_state ON resource (state, owner);
+CREATE TABLE body (name TEXT PRIMARY KEY, json);
+CREATE TABLE link (source TEXT, text TEXT, scope TEXT, target TEXT, is_subject,
+    PRIMARY KEY (source, text)) WITHOUT ROWID;
+CREATE INDEX link_target ON link (target);
+CREATE TABLE alias (scope TEXT, text TEXT, name TEXT, PRIMARY KEY (scope, text)) WITHOUT ROWID;
+CREATE TABLE unnamed (name PRIMARY KEY, count) WITHOUT ROWID;
+CREATE TABLE reused (name PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE committed (key PRIMARY KEY) WITHOUT ROWID;
+"""
+_PUT: Final = """
+REPLACE INTO resource VALUES (?, ?, ?, ?, ?, ?, ?, NULL, NULL, ?);
+REPLACE INTO body VALUES (?, ?);
+DELETE FROM link WHERE source = ?"""
+_RESOLVE: Final = """
+UPDATE link SET target = a.name FROM alias a WHERE a.scope = '' AND a.text = link.text;
+UPDATE link SET target = a.name FROM alias a WHERE a.scope = link.scope AND a.text = link.text;
+UPDATE resource SET owner = (SELECT min(coalesce(target, text)) FROM link
+    WHERE source = resource.name AND is_subject AND (+target LIKE 'Patient/%' OR text LIKE '~%'))
+    WHERE owner IS NULL;
+"""
+_FOLLOW_REFERENCES: Final = """
+UPDATE resource AS r SET owner = (SELECT min(t.owner) FROM link JOIN resource t ON t.name = target
+    WHERE source = r.name AND NOT t.is_shareable) WHERE owner IS NULL AND NOT is_shareable
+"""
+_REFERRERS: Final = "FROM link JOIN resource s ON s.name = source WHERE target = r.name"
+# The gateway gives a resource to its referrer's patient only if both are in one transaction. A link
+# back to the referrer makes them a cycle, which is never split.
+_FOLLOW_REFERRERS: Final = f"""
+INSERT OR IGNORE INTO link SELECT name, '', '', (SELECT source {_REFERRERS} AND s.owner NOT NULL
+        ORDER BY s.type = 'Provenance', s.rowid LIMIT 1), 0
+    FROM resource r WHERE owner IS NULL AND is_adoptable
+    AND (SELECT min(s.owner) = max(s.owner) {_REFERRERS});
+UPDATE resource AS r SET owner = (SELECT t.owner FROM link JOIN resource t ON t.name = target
+    WHERE source = r.name AND text = '') WHERE owner IS NULL
+"""
+_ROWS: Final = "SELECT name, type, place, owner, size FROM resource"
+_TARGETS: Final = f"""
+{_ROWS} WHERE name IN (SELECT target FROM link WHERE source = ?) AND +owner = coalesce(?, owner)
+"""
+_LINKS: Final = """
+SELECT text, coalesce(stored, target), size FROM link LEFT JOIN resource ON name = target
+    WHERE source = ?
+"""
+_USERS: Final = """
+SELECT min(owner), max(owner) FROM link JOIN resource ON name = source
+    WHERE target = ? AND owner <> ''
+"""
+# If two resources share an identifier, the gateway resolves it. If two entries of a Bundle share a
+# name, references to that name must not resolve.
+_ADD_ALIAS: Final = """
+INSERT INTO alias VALUES (?, ?, ?) ON CONFLICT DO UPDATE
+    SET name = iif(scope = '', NULL, excluded.name || '-ambiguous') WHERE name <> excluded.name
+"""
+_COUNT_UNNAMED: Final = """
+INSERT INTO unnamed VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count
+"""
+_BINARY: Final = re.compile(r"\Aurn:uuid:|\bBinary/")
+
+
+class Row(NamedTuple):
+    """One resource that an import will write or delete. `size` is the length of its JSON in bytes,
+    or 0 for a deletion."""
+
+    name: str
+    type: str
+    place: str
+    owner: str
+    size: int
+
+
+class Spool:
+    """A temporary database with the resources of one import. `source` names the system that they
+    come from. Methods raise `apsw.Error` if the disk is full."""
+
+    def __init__(self, source: str, report: Report) -> None:
+        self.counts = Counter(dict.fromkeys(("created", "existing", "deleted", "erased"), 0))
+        self.skipped: Counter[str] = Counter()
+        self._source, self._report, self._is_incomplete = source, report, False
+        with tempfile.NamedTemporaryFile(prefix="medlock-import-") as file:
+            self._db = apsw.Connection(file.name)
+            self._db.pragma("cipher", "chacha20")
+            self._db.pragma("key", "raw:" + os.urandom(32).hex())
+            self.run("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
+            self.run("PRAGMA cache_size = -16384; BEGIN;" + _SCHEMA)
+
+    def close(self) -> None:
+        self._db.close()
+
+    def run(self, sql: str, *arguments: Any) -> list[Any]:
+        return self._db.execute(sql, arguments).fetchall()
+
+    def count(self, condition: str) -> int:
+        return int(self.run(f"SELECT count(*) FROM resource WHERE {condition}")[0][0])
+
+    def reject(self, place: str, problem: str) -> None:
+        self.counts["rejected"] += 1
+        self._report(place, problem)
+
+    def load(self, root: Path, advance: Callable[[], None]) -> None:
+        """Reads the files under `root` and determines the owner of each resource, calling the
+        progress callback `advance` after each. If a resource occurs twice, the later one counts."""
+        for path, name in data_files(root).items():
+            for item in items(path, name):
+                try:
+                    self._add(item)
+                except InvalidMessage as error:
+                    self._is_incomplete = True
+                    self.reject(item.place, f"{error.code}: {error.cause}")
+                advance()
+        self.run(_RESOLVE)
+        before = None
+        while before != (before := self.count("owner IS NULL")):
+            self.run(_FOLLOW_REFERENCES)
+            if before == self.count("owner IS NULL"):
+                self.run(_FOLLOW_REFERRERS)
+        self.run("UPDATE resource SET owner = iif(is_shareable, '', name) WHERE owner IS NULL")
+        for (name,) in self._db.execute("SELECT name FROM reused"):
+            for each in self.of_owner(name):
+                self.move(each.name, "queued", "done")
+                self.reject(each.place, "import.reused_id: different people have the Patient's id")
+
+    def _name(self, kind: str, key: str) -> str:
+        # 40 digits, because ids of 32 or 64 are the gateway's own.
+        return f"{kind}/{sha256(ascii((self._source, kind, key)).encode()).hexdigest()[:40]}"
+
+    def _add(self, item: Item) -> None:
+        match item.entry:
+            case InvalidMessage():
+                raise item.entry
+            case {"request": {"method": "DELETE", "url": str(url)}} if found := relative(url):
+                state = "deleted" if found[0] in SUPPORTED else "done"
+                self._put(self._name(*found[:2]), item.place, state, None)
+            case {"request": {"method": method}} if method not in ("POST", "PUT"):
+                cause = "expected POST, PUT, or DELETE with an id"
+                raise InvalidMessage("bundle.unsupported_method", "", cause)
+            case {"resource": {"resourceType": str(kind)} as it} if resource_definition(kind):
+                assert isinstance(item.entry, dict)
+                assert isinstance(it, dict)
+                name = self._identify(item, item.entry, it, kind)
+                if kind not in SUPPORTED or is_ledgers(it):
+                    self.skipped[kind] += 1
+                    self._put(name, item.place, "done", None)
+                else:
+                    if kind == "Patient" and self._is_reused(name, it):
+                        self.run("REPLACE INTO reused VALUES (?)", name)
+                    self._put(
+                        name, item.place, "new", _with_labels(it, item.meta) if item.meta else it
+                    )
+                    self._link(name, item.scope, it)
+            case _:
+                raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
+
+    def _is_reused(self, name: str, patient: Resource) -> bool:
+        """Returns whether the import already has someone other than `patient` under the id `name`.
+        Two Patients are different people if at least two details differ, such as sex and number."""
+        for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
+            one, other = (
+                demographics_of(it, 0) for it in (patient, _DECODER.decode(body.decode()))
+            )
+            if one and other:
+                is_renumbered = {*one.numbers, *one.former}.isdisjoint(other.numbers)
+                return len(contradictions(one, other)) + bool(is_renumbered and other.numbers) > 1
+        return False
+
+    def _identify(self, item: Item, entry: Resource, resource: Resource, kind: str) -> str:
+        """Returns the `Type/id` under which `resource`, of type `kind`, will be imported. Also
+        remembers the other names that the input uses for it, such as the fullUrl of its Bundle
+        `entry`. `item` says which input file and Bundle that entry comes from."""
+        fhir_id, url = resource.get("id"), entry.get("fullUrl")
+        method = it.get("method") if isinstance(it := entry.get("request"), dict) else None
+        # Such an id need not be unique beyond its Bundle, unless its fullUrl confirms it.
+        is_local = method == "POST" or (method is None and str(url).startswith("urn:"))
+        if (
+            isinstance(fhir_id, str)
+            and ID.match(fhir_id)
+            and (not is_local or str(url).endswith((f":{fhir_id}", f"/{fhir_id}")))
+        ):
+            name = self._name(kind, fhir_id)
+        elif item.scope is not None and url:
+            name = self._name(kind, f"{item.scope} {url}")
+        elif item.scope is not None:  # A name by position could collide with a later file's.
+            content = self._name(kind, f"{item.scope} {compact(resource).decode()}")
+            name = self._name(kind, f"{content} {self.run(_COUNT_UNNAMED, content)[0][0]}")
+        elif kind not in SUPPORTED:  # Such as the OperationOutcomes in an export's `error` files.
+            name = self._name(kind, "")
+        else:
+            raise InvalidMessage("import.no_id", "", "a resource in NDJSON needs a valid id")
+        aliases = [(item.scope, str(it)) for it in (url, f"{kind}/{fhir_id}") if it and item.scope]
+        if kind == "Patient" and to_record(str(fhir_id)):  # Medlock exports use pseudonyms too.
+            aliases.append(("", f"Patient/{str(fhir_id)[:32]}"))
+        if kind == "Patient" or kind in SHAREABLE_TYPES:
+            prefix = "~Patient" if kind == "Patient" else kind
+            identifiers = objects_at(resource, ("identifier",))
+            aliases += [("", _by_identifier(prefix, each)) for _, each in identifiers]
+        for each in aliases:
+            self.run(_ADD_ALIAS, *each, name)
+        return name
+
+    def _put(self, name: str, place: str, state: str, resource: Resource | None) -> None:
+        kind, body = name.partition("/")[0], compact(resource) if resource else b""
+        is_shareable = kind in SHAREABLE_TYPES
+        is_adoptable = not is_shareable or (
+            kind in REVEALING_TYPES and not has_tag(resource or {}, PUBLIC)
+        )
+        owner = name if kind == "Patient" or not resource else None
+        row = (name, kind, place, state, owner, is_shareable, is_adoptable, len(body))
+        self.run(_PUT, *row, name, body, name)
+
+    def _link(self, name: str, scope: str | None, resource: Resource) -> None:
+        about = set(_subjects(resource))
+        for text in about | {str(holder[key]) for holder, key in _pointers(resource)}:
+            target = self._name(*found[:2]) if (found := relative(text)) else None
+            row = (name, _plain(text), scope, target, text in about)
+            self.run("INSERT OR IGNORE INTO link VALUES (?, ?, ?, ?, ?)", *row)
+
+    def ordered(self, owner: str | None) -> Iterator[list[Row]]:
+        """Yields the unsent resources of `owner` (None for all) in lists, and marks them as queued.
+        A list has one resource, or several that refer to each other in a cycle (found with Gabow's
+        algorithm). Each list comes after the resources that it refers to."""
+        chosen = "?1 IS NULL" if owner is None else "owner = ?1"
+        while first := self.run(f"{_ROWS} WHERE state = 'new' AND {chosen} LIMIT 1", owner):
+            yield from self._reachable(Row(*first[0]), owner)
+
+    def _reachable(self, first: Row, owner: str | None) -> Iterator[list[Row]]:
+        stack: list[Row] = []
+        depths: dict[str, int] = {}
+        cycle_starts: list[int] = []
+        path = [(-1, [first])]
+        while path:
+            depth, targets = path[-1]
+            if not targets:
+                path.pop()
+                if cycle_starts[-1:] == [depth]:
+                    cycle, stack[depth:] = stack[cycle_starts.pop() :], []
+                    for each in cycle:
+                        del depths[each.name]
+                    yield cycle
+            elif (row := targets.pop()).name in depths:
+                while cycle_starts[-1] > depths[row.name]:
+                    cycle_starts.pop()
+            elif self.move(row.name, "new", "queued"):
+                depths[row.name] = len(stack)
+                cycle_starts.append(len(stack))
+                path.append((len(stack), [Row(*it) for it in self.run(_TARGETS, row.name, owner)]))
+                stack.append(row)
+
+    def move(self, name: str, before: str, after: str, problem: str | None = None) -> bool:
+        """Changes the import state of the resource `name`, such as from `new` to `queued`. Returns
+        False if its state is not `before`. `problem` is an error message to store with it."""
+        update = "UPDATE resource SET state = ?, problem = ? WHERE name = ? AND +state = ?"
+        return bool(self.run(f"{update} RETURNING 1", after, problem, name, before))
+
+    def queued(self, rows: Sequence[Row]) -> list[Row]:
+        """Returns those `rows` that are still waiting to be sent."""
+        select = "SELECT name FROM resource WHERE +state = 'queued' AND name IN"
+        names = compact([each.name for each in rows]).decode()
+        found = {it for (it,) in self.run(f"{select} (SELECT value FROM json_each(?))", names)}
+        return [each for each in rows if each.name in found]
+
+    def of_owner(self, owner: str) -> Iterator[Row]:
+        """Yields the unsent resources of `owner`, marking each as `queued`. The loop's body must
+        `move` each resource to a later state, or the next iteration yields it again."""
+        select = f"{_ROWS} WHERE state IN ('new', 'queued') AND owner = ? LIMIT 1"
+        while found := self.run(select, owner):
+            self.move(found[0][0], "new", "queued")
+            yield Row(*found[0])
+
+    def resource(self, row: Row) -> Resource:
+        """Loads the resource that `row` describes, with the ids that the import has assigned to it
+        and its references. A Device or Medication is tagged `private` if it must belong to one
+        patient, or `public` if every member may read it."""
+        ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
+        resource: Resource = _DECODER.decode(body.decode())
+        links = {text: found for text, *found in self.run(_LINKS, row.name)}
+        for holder, key in list(_pointers(resource)):
+            target, size = links.get(_plain(str(holder[key])), (None, None))
+            if target and key == "reference" and (size == 0 or type_of(target) not in SUPPORTED):
+                display = holder.get("display", type_of(target))
+                holder.clear()
+                holder["display"] = display
+            elif target and (key == "reference" or type_of(target) == "Binary"):
+                holder[key] = target
+        if "" in links and row.type in REVEALING_TYPES:
+            resource = _tagged(resource, PRIVATE)
+        elif row.owner == ORGANIZATION and self._is_public(row, resource):
+            resource = _tagged(resource, PUBLIC)
+        return resource | {"id": row.name.partition("/")[2]}
+
+    def _is_public(self, row: Row, resource: Resource) -> bool:
+        """Returns whether `resource` is a Device or Medication that every member may read. It is if
+        the imported records of several patients, or of none, refer to it. If none do, it must not
+        be tagged `private`, and all input must be readable, or its patient could be missed."""
+        if not is_revealing(resource):
+            return False
+        ((first, last),) = self.run(_USERS, row.name)
+        return first != last or not (first or self._is_incomplete or has_tag(resource, PRIVATE))
+
+
+def _pointers(resource: Resource) -> Iterator[tuple[Resource, str]]:
+    """Yields (JSON object, field name) for each reference in `resource`, and for each `url` field
+    that may point to a Binary."""
+    pending: list[Value] = [resource]
+    for value in pending:
+        if type(value) is dict and value.get("resourceType") != "Bundle":
+            pending += value.values()
+            if "reference" in value and isinstance(value["reference"], str):
+                yield value, "reference"
+            if "url" in value and isinstance(url := value["url"], str) and _BINARY.search(url):
+                yield value, "url"
+        elif type(value) is list:
+            pending += value
+
+
+def _plain(reference: str) -> str:
+    return unquote(reference.partition("/_history/")[0]) or "#"
+
+
+def _subjects(resource: Resource) -> Iterator[str]:
+    """Yields the references that may name the resource's patient. Those that use an identifier or a
+    `Patient?…` query get the prefix `~`, meaning that the Patient must be imported first."""
+    for _, each, is_subject in mentions(resource):
+        if isinstance(text := each.get("reference"), str):
+            yield f"~{text}" if text.startswith("Patient?") else text
+        elif is_subject and isinstance(number := each.get("identifier"), dict):
+            yield _by_identifier("~Patient", number)
+
+
+def _by_identifier(kind: str, identifier: Resource) -> str:
+    return f"{kind}?identifier={identifier.get('system')}|{identifier.get('value')}"
+
+
+def _with_labels(resource: Resource, bundle_meta: Value) -> Resource:
+    """Adds the security labels of the enclosing Bundle to `resource`, if it is about a patient."""
+    labels = [each for _, each in objects_at({"meta": bundle_meta}, ("meta.security",))]
+    if not labels or (resource["resourceType"] in SHAREABLE_TYPES and not any(subjects(resource))):
+        return resource
+    return _with_codings(resource, "security", labels)
+
+
+def _tagged(resource: Resource, code: str) -> Resource:
+    return _with_codings(resource, "tag", [{"system": CATEGORY, "code": code}])
+
+
+def _with_codings(resource: Resource, element: str, codings: Sequence[Resource]) -> Resource:
+    own: list[Value] = [each for _, each in objects_at(resource, (f"meta.{element}",))]
+    return with_meta(resource, **{element: own + [each for each in codings if each not in own]})

@@ -1,0 +1,1 @@
+"""The gateway's access to its node: the chain, transactions and block consumers."""

@@ -1,0 +1,113 @@
+"""Keeps requests from using an index that is known to be incomplete.
+
+Otherwise, a search could silently miss an allergy, or a known patient could be registered twice.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from gateway.core.follower import READY_POLL_S, tip_height, wait_until
+from gateway.database import Database, DatabaseProblem
+from gateway.database.cursors import Cursors
+from gateway.database.retry import run_with_retries
+from node.backend import Backend, Busy
+
+WAIT_S: Final = 10.0
+FIRST_LIVE: Final = "first live block"
+"""The database key that stores the height from which the record index follows new blocks. Earlier
+blocks are indexed as part of a rebuild."""
+EVENTS_FIRST_LIVE: Final = "first live block of events"
+
+
+class IndexStatus:
+    """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        database: Database,
+        indexed: Callable[[int], int],
+        first_live: str,
+        changed: asyncio.Event,
+    ) -> None:
+        """The callback `indexed(needed)` returns the block height that the search index has
+        reached, and speeds up indexing if that is below `needed`. `first_live` is the name under
+        which `database` stores the height at which the index's initial build ends.
+        `changed` is the event that the index's follower sets."""
+        self._changed = changed
+        self._backend = backend
+        self._database = database
+        self._cursors = Cursors(database)
+        self._indexed = indexed
+        self._first_live = first_live
+        self._is_loaded = False
+        self._rebuilt_at: int | None = None
+        self._started_at: int | None = None
+        self._missed_at = 0
+        self._wanted = 0
+
+    async def start(self) -> None:
+        """Notes the chain's tip at startup as the height that the index must reach to be complete.
+
+        It first waits for the node to catch up with its peers, because the blocks that the node
+        lacks may contain this gateway's earlier writes.
+        """
+        first = await run_with_retries(
+            self._backend, partial(self._cursors.cursor, self._first_live)
+        )
+        self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
+        self._changed.set()
+        while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
+            await asyncio.sleep(READY_POLL_S)
+        tip = self._started_at = tip_height(self._backend)
+        if not first:
+            self._rebuilt_at = tip
+            self._changed.set()
+            await run_with_retries(
+                self._backend, partial(self._cursors.advance, self._first_live, tip + 1)
+            )
+
+    def awaited_height(self) -> int:
+        """Returns the block height that waiting requests need the search index to reach."""
+        return max(self._wanted, self._missed_at, self._or_tip(self._started_at))
+
+    def note_missed_write(self) -> None:
+        """Notes that a committed write could not be indexed at once, so that later requests wait
+        for the index to reach the current tip."""
+        self._missed_at = tip_height(self._backend)
+
+    async def wait_until_complete(self) -> None:
+        """Waits until any rebuild is done and all writes since the gateway started are indexed."""
+        await self._wait_for(self._missed_at)
+
+    async def wait_until_resumed(self) -> None:
+        """Waits until the search index is complete, including writes from before the last restart.
+
+        Without a quorum, the node cannot tell whether it has all earlier blocks, so this waits only
+        for writes that are known to be missing from the index.
+        """
+        started_at = self._or_tip(self._started_at) if self._backend.can_commit() else 0
+        await self._wait_for(max(self._missed_at, started_at))
+
+    async def wait_until_current(self) -> None:
+        """Waits until the search index has every block up to the current tip."""
+        self._wanted = tip_height(self._backend)
+        await self._wait_for(self._wanted)
+
+    async def _wait_for(self, height: int) -> None:
+        def is_indexed() -> bool:
+            needed = max(height, self._or_tip(self._rebuilt_at))
+            if self._is_loaded and self._indexed(needed) >= needed:
+                return True
+            if (problem := self._database.problem) is not None:
+                raise DatabaseProblem(problem.code)
+            return False
+
+        self._changed.set()  # Background indexing stops pausing for the `awaited_height`.
+        if not await wait_until(is_indexed, self._changed, WAIT_S):
+            raise Busy("gateway.behind", "the gateway is still indexing earlier blocks")
+
+    def _or_tip(self, height: int | None) -> int:
+        return tip_height(self._backend) if height is None else height

@@ -1,0 +1,199 @@
+"""Builds, signs and commits all of the gateway's transactions, as the organization's service."""
+
+import logging
+from contextlib import nullcontext
+from hashlib import sha256
+from typing import Final
+
+from chain.errors import InvalidMessage, Rejected
+from chain.genesis import Parameters
+from chain.keys import EncryptionKey
+from client.builder import BuiltTransaction, Network, TransactionBuilder
+from client.crypto.category import Recipient
+from client.crypto.sealing import Random
+from client.wallets.key_replacement import activate_pending_keys
+from client.wallets.wallet import Wallet
+from gateway.core.turns import Turns
+from ledger import queries
+from ledger.access.decision import Actor, is_suspended
+from ledger.actions import Action
+from ledger.ids import organization_owner
+from ledger.prepare import prepare
+from ledger.state import decoded
+from node.backend import Backend, Busy, Committed
+from node.blocks.admission import QUOTA_EXCEEDED, account_of
+from node.clock import Clock, next_block_ms
+from node.health.condition import FOREIGN_KEY
+from storage.errors import AttachmentErased, QuotaExceeded
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+VALIDITY_MS: Final = 60_000
+"""How long a transaction stays valid: longer than a view change or the permitted clock skew."""
+COMMIT_S: Final = 10.0
+"""How long the gateway waits by default for its transaction to be committed, in seconds."""
+MANY_ATTACHMENTS: Final = 256
+LARGE_PENDING_MAX: Final = 3
+"""How many transactions with many attachments the gateway may have pending at once. With more, a
+primary could forget which attachments this node has, as it remembers a limited number per peer."""
+
+
+class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
+    """The network cannot commit transactions right now.
+
+    If `submitted` is true, the transaction was sent and may still be committed before it expires,
+    so a caller that retries must allow for it having taken effect.
+    """
+
+    code: Final = "network.no_quorum"
+    cause: Final = "too few validators are connected to reach consensus"
+
+    def __init__(self, *, submitted: bool) -> None:
+        super().__init__(self.code)
+        self.submitted = submitted
+
+
+class Submitter:
+    """Signs and commits transactions as the gateway's organization, whose ID is `member`."""
+
+    def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
+        assert wallet.organization is not None, "the gateway's wallet must have an organization"
+        self.backend = backend
+        self.wallet = wallet
+        self.random = random
+        self.clock = clock
+        self.member = wallet.organization
+        self.owner = organization_owner(self.member)
+        self.account = account_of(self.member, wallet.principal)
+        """The account whose storage quota the gateway's attachments use until they are
+        committed."""
+        self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
+        self._large = Turns(LARGE_PENDING_MAX)
+
+    @property
+    def recipient(self) -> Recipient:
+        """This organization's ID and public key, for sealing category keys to it.
+
+        Raises `Busy` if the ledger has a public key for which the gateway lacks the private key,
+        because an attacker may have registered it.
+        """
+        key = self._registered_key()
+        if key is None:
+            raise Busy(FOREIGN_KEY.code, FOREIGN_KEY.cause)
+        return Recipient(self.owner, key)
+
+    def has_organization_key(self) -> bool:
+        """Returns whether the service wallet has the organization key that is registered on the
+        ledger."""
+        return self._registered_key() is not None
+
+    def _registered_key(self) -> EncryptionKey | None:
+        entry = queries.organization(self.backend.store.state, self.member)
+        held = (each.public for each in self.wallet.organization_keys)
+        return entry.encryption_key if entry and entry.encryption_key in held else None
+
+    def builder(self) -> TransactionBuilder:
+        """Returns a builder for a new transaction sent by the gateway's service principal."""
+        wallet = self.wallet
+        if wallet.pending_signing_seeds:
+            # The old key may have been revoked in a block that `ServiceKeys` has not processed yet.
+            entry = queries.principal(self.backend.store.state, wallet.principal)
+            wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
+        return TransactionBuilder(self.network, wallet, self.random)
+
+    def tip_ms(self) -> int:
+        """Returns the timestamp of the latest block, in Unix milliseconds."""
+        tip = self.backend.store.tip()
+        assert tip is not None, "the store has no genesis block"
+        return tip.header.timestamp_ms
+
+    def next_block_ms(self) -> int:
+        """Returns the earliest possible timestamp of the next block, in Unix milliseconds."""
+        tip = self.backend.store.tip()
+        assert tip is not None, "the store has no genesis block"
+        return next_block_ms(self.clock.wall_ms(), tip.header)
+
+    def parameters(self) -> Parameters:
+        return queries.parameters(self.backend.store.state)
+
+    def may_send(self) -> bool:
+        """Returns whether the ledger accepts this gateway's transactions: its signing key is valid
+        and it is not suspended. Blocking."""
+        state, service = decoded(self.backend.store.state), self.wallet.principal
+        keys = queries.sender_keys(self.backend.store.state, service, self.next_block_ms())
+        is_valid = self.wallet.signing_key.public in keys
+        return is_valid and not is_suspended(state, Actor(service, self.member))
+
+    def sign(self, builder: TransactionBuilder) -> BuiltTransaction:
+        """Signs the transaction in `builder`, making it valid for `VALIDITY_MS`."""
+        built = builder.sign(self.next_block_ms() + VALIDITY_MS)
+        if built.left_out:
+            _LOG.warning(
+                "skipped %d key recipients because their encryption keys on the ledger are "
+                "unusable",
+                len(built.left_out),
+            )
+        return built
+
+    async def commit(self, builder: TransactionBuilder, timeout_s: float = COMMIT_S) -> Committed:
+        """Signs the transaction in `builder`, submits it and waits until it is committed."""
+        return await self.send(await self.backend.in_thread(lambda: self.sign(builder)), timeout_s)
+
+    async def commit_actions(self, *actions: Action) -> Committed:
+        """Commits the given actions in one transaction. They must not reference attachments."""
+        builder = self.builder()
+        for action in actions:
+            builder.add(action)
+        return await self.commit(builder)
+
+    async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
+        """Submits a signed transaction and waits until it is committed. Safe to retry.
+
+        Raises `Rejected` (on admission or in the block), `InvalidMessage`, `Busy` (nothing was
+        sent), or `NoQuorum` if the transaction was not committed in time.
+        """
+        async with self._large if len(built.attachments) > MANY_ATTACHMENTS else nullcontext():
+            if not self.backend.can_commit():
+                raise NoQuorum(submitted=False)
+            inline = await self._inline(built)
+            transaction_id = await self.backend.submit(built.raw, inline)
+            try:
+                committed = await self.backend.committed(transaction_id, timeout_s)
+            except Busy:  # This node no longer waits for it, but the others may have it.
+                committed = None
+        if committed is None:
+            raise NoQuorum(submitted=True)
+        if not committed.result.ok:
+            raise Rejected(committed.result.code, committed.result.field)
+        return committed
+
+    async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
+        """Returns the attachments of the transaction `built` if they are small enough to send with
+        it. Otherwise, stores them on the node for peers to fetch, and returns an empty tuple."""
+        if not built.attachments:
+            return ()
+        backend = self.backend
+        parameters = self.parameters()
+        if sum(map(len, built.attachments)) <= parameters.inline_attachment_bytes_max:
+            return built.attachments
+        # Announce them together, because peers would treat thousands of offers as a flood.
+        backend.announce(await backend.in_thread(lambda: self._upload(built, parameters)))
+        return ()
+
+    def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
+        """Checks the transaction `built` against the network's limits, stores its attachments on
+        this node, and returns their hashes."""
+        prepare(built.raw, parameters)
+        items = {sha256(raw).digest(): raw for raw in built.attachments}
+        store = self.backend.attachments
+        try:
+            store.put_many(items.items(), dict.fromkeys(items, self.account))
+            store.sync()
+        except AttachmentErased:
+            raise InvalidMessage(
+                "attachment.erased",
+                "attachments",
+                "the attachment was permanently erased and cannot be uploaded again",
+            ) from None
+        except QuotaExceeded:
+            raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
+        return list(items)

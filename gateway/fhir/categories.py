@@ -1,0 +1,212 @@
+"""Chooses which of its owner's categories a resource is sealed in.
+
+In order of precedence, the choice depends on a restricting security label, a tag set by the writer,
+and whether the type belongs in the emergency summary. The general category is given as None.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from chain.errors import InvalidMessage
+from client.bundle import objects_at
+from client.fhir_json import canonical, parse
+from gateway.fhir.bundles import Resource
+from gateway.fhir.identity import to_pseudonym, to_record
+from gateway.fhir.labels import is_labeled
+from gateway.fhir.names import CATEGORY
+from gateway.fhir.outcome import problem
+from gateway.fhir.planning import Step
+from gateway.fhir.references import relative
+from gateway.fhir.supported import TRAILS
+from ledger.ids import EMERGENCY_TYPES, derived_categories, owner_of, restricted_category
+
+_PART: Final = re.compile(rb"\b(Binary|Medication)/([0-9a-f]{64})\b")
+_DRUG_CODINGS: Final = ("medicationCodeableConcept.coding", "code.coding", "contained.code.coding")
+
+
+@dataclass(frozen=True, slots=True)
+class CategoryRules:
+    """The settings in the `[gateway]` section of `node.toml` that affect the choice of a category.
+    Each field is named after its setting. Codes have the form `system|code`."""
+
+    emergency_types: tuple[str, ...] = EMERGENCY_TYPES
+    sensitive_drugs: tuple[str, ...] = ()
+    restricted_labels: tuple[str, ...] = ()
+
+
+class Stored(Protocol):
+    """An interface for the lookups in stored records that are needed to choose a category."""
+
+    def category(self, record: bytes) -> bytes | None:
+        """Returns the current category of `record`, or None if that is the general category."""
+        ...
+
+    def summary(self, owner: bytes) -> bytes | None:
+        """Returns the emergency summary category of `owner`, or None if it has been erased."""
+        ...
+
+    def is_organization(self, owner: bytes) -> bool: ...
+
+    def was_restricted(self, step: Step) -> bool:
+        """Returns whether `step` reuses the client-assigned id of a deleted restricted record."""
+        ...
+
+    def drug_codes(self, record: bytes) -> set[str]:
+        """Returns the codes of a Medication, as `system|code`."""
+        ...
+
+
+def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
+    """Returns the id of the category of `owner` that a `meta.tag` of `resource` selects by name or
+    by hex id, or None if there is no such tag. Of several, `restricted` wins, or else the first."""
+    found = [derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource)]
+    if found and (restricted := restricted_category(owner)) in found:
+        return restricted
+    return next(filter(None, found), None)
+
+
+def _tags(resource: Resource) -> list[str]:
+    tags = objects_at(resource, ("meta.tag",))
+    return [str(tag.get("code")) for _, tag in tags if tag.get("system") == CATEGORY]
+
+
+def parts_of(content: bytes) -> dict[bytes, str]:
+    """Returns {record id: resource type} for each Binary and Medication that the JSON `content`
+    mentions. It searches the raw text, because a link can use any of the server's host names or be
+    in a narrative. Returns nothing for a Provenance or AuditEvent, which merely reports on them."""
+    if any(f'"{each}"'.encode() in content for each in TRAILS):
+        with suppress(InvalidMessage):
+            if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
+                return {}
+    return {bytes.fromhex(name.decode()): kind.decode() for kind, name in _PART.findall(content)}
+
+
+def categories(
+    written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+) -> dict[bytes, bytes | None]:
+    """Returns the category for each record that a transaction creates or updates (`written`).
+    `rules` are the node's category settings, and `stored` looks up existing records.
+
+    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, one that
+    already has a category other than the general one, such as from a tag, keeps it. Of the rest, a
+    new Binary takes the category of its securityContext or, failing that, of the resources that
+    attach it (422 if they differ). A Medication goes into the emergency summary if a resource there
+    refers to it. Any other new Medication takes the category of the resources that refer to it, if
+    they all have the same one.
+    """
+    found = {record: _own_category(record, written, rules, stored) for record in written}
+    parts = [
+        record
+        for record, step in written.items()
+        if step.type in {"Binary", "Medication"} and not stored.is_organization(owner_of(record))
+    ]
+    users: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for record, step in written.items() if parts else ():
+        for part in parts_of(canonical(step.resource)):
+            users[part].append(record)
+    for part in parts:
+        step, owner = written[part], owner_of(part)
+        context = list(_records(step.resource, "securityContext"))
+        theirs = {
+            each: found[each] if each in found else stored.category(each)
+            for each in (*context, *users[part])
+        }
+        followed = {theirs[each] for each in context or users[part] if owner_of(each) == owner}
+        if any(theirs[each] == restricted_category(owner_of(each)) for each in theirs):
+            found[part] = restricted_category(owner)
+        elif found[part] is not None:
+            continue
+        elif step.type == "Medication" and stored.summary(owner) in followed - {None}:
+            found[part] = stored.summary(owner)
+        elif step.action == "create" and len(followed) == 1:
+            found[part] = followed.pop()
+        elif step.type == "Binary" and followed - {None}:
+            raise problem(
+                422,
+                "binary.several_categories",
+                "this Binary is attached to resources in different categories",
+                step.entry.resource_expression,
+                fix="set the Binary's securityContext to one of those resources",
+            )
+    return _with_trails(written, found, stored)
+
+
+def _with_trails(
+    written: Mapping[bytes, Step], found: dict[bytes, bytes | None], stored: Stored
+) -> dict[bytes, bytes | None]:
+    trails = {record: step for record, step in written.items() if step.type in TRAILS}
+    while trails:  # One Provenance or AuditEvent may report on another.
+        chosen = {it: _trail_category(it, step, found, stored) for it, step in trails.items()}
+        if chosen.items() <= found.items():
+            break
+        found |= chosen
+    return found
+
+
+def _trail_category(
+    record: bytes, step: Step, found: Mapping[bytes, bytes | None], stored: Stored
+) -> bytes | None:
+    """Chooses the category of `record`, a Provenance or AuditEvent that `step` writes, so that it
+    does not reveal the records it reports on to readers without access to them. The emergency
+    summary counts as the general category here, because its existence is no secret. `found` has the
+    categories of this transaction's records, and `stored` looks up those of other records."""
+    restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
+    for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
+        category = found[each] if each in found else stored.category(each)
+        if stored.is_organization(owner_of(each)):
+            continue
+        if category in {None, stored.summary(owner_of(each))}:
+            theirs.add(None)
+        else:
+            theirs.add(category if owner_of(each) == owner_of(record) else restricted)
+    if theirs <= {None}:
+        return found[record]
+    theirs |= {found[record]} - {None}
+    return theirs.pop() if len(theirs) == 1 else restricted
+
+
+def _own_category(
+    record: bytes, written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+) -> bytes | None:
+    step, owner = written[record], owner_of(record)
+    resource, restricted = step.resource or {}, restricted_category(owner)
+    tagged = tagged_category(owner, resource)
+    current = tagged if step.action == "create" else stored.category(record)
+    labeled = tagged == restricted or is_labeled(resource, rules.restricted_labels)
+    if stored.is_organization(owner):
+        if labeled:
+            text = "the resource is restricted, but without a patient every member can read it"
+            fix = "remove the security label, or link the resource to its patient"
+            raise problem(422, "label.no_patient", text, step.entry.resource_expression, fix=fix)
+        return current
+    in_labeled_bundle = is_labeled(step.entry.bundle_meta, rules.restricted_labels)
+    if labeled or in_labeled_bundle or stored.was_restricted(step):
+        return restricted
+    may_move = step.type in rules.emergency_types and not (tagged or "general" in _tags(resource))
+    if not may_move or current not in {None, summary := stored.summary(owner)}:
+        return current
+    if not step.type.startswith("Medication"):
+        return summary
+    codes = _codes(resource)
+    for drug in _records(resource, "medicationReference"):
+        codes |= _codes(written[drug].resource) if drug in written else stored.drug_codes(drug)
+    if not set(map(str.casefold, codes)).isdisjoint(map(str.casefold, rules.sensitive_drugs)):
+        return None
+    return summary if resource.get("status") == "active" else current
+
+
+def _codes(resource: Resource | None) -> set[str]:
+    codings = objects_at(resource or {}, _DRUG_CODINGS)
+    return {f"{each.get('system')}|{each.get('code')}" for _, each in codings}
+
+
+def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
+    """Yields the ids of the local non-Patient records that `element` of `resource` refers to."""
+    for _, each in objects_at(resource or {}, (element,)):
+        local = relative(str(each.get("reference")))
+        if local is not None and local[0] != "Patient" and (record := to_record(local[1])):
+            yield record

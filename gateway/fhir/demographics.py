@@ -1,0 +1,255 @@
+"""Decides whether two Patient resources describe the same person, for every kind of write.
+
+The only proof of a match is a patient number: an identifier whose system the operator has
+configured, or one of type MR or PI (HL7 v2-0203) from a configured assigner. Birth date, sex and
+names can only rule out a match. Other identifiers, such as a family's policy number, prove nothing.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from client.fhir_json import Value
+from client.redacted import Redacted
+from gateway.fhir.identity import instant
+from gateway.fhir.r4 import R4
+from gateway.fhir.search.text import fold
+
+NUMBERS_MAX: Final = 64
+NUMBER_CHARACTERS_MAX: Final = 512
+NAMES_MAX: Final = 16
+DETAILS: Final = ("birthDate", "gender", "name", "name.given")
+"""The Patient elements that are compared to tell people apart. `name` is the family name."""
+_BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
+_CHOICES: Final = R4.resources["Patient"].choices
+_NUMBER_TYPES: Final = frozenset({"MR", "PI"})
+_NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
+_SEXES: Final = frozenset({"female", "male", "other"})
+"""The `gender` codes that are compared. "unknown" is left out, since it could be any of them."""
+
+_Number = Annotated[str, Meta(max_length=NUMBER_CHARACTERS_MAX)]
+
+
+class Demographics(Redacted, frozen=True):
+    """The details that distinguish one person from another. Missing details are empty.
+
+    `numbers` are the current patient numbers and `former` the past ones, each as `issuer|value`.
+    `elements` names the Patient's top-level elements that describe the person.
+    """
+
+    numbers: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
+    former: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
+    families: Annotated[tuple[str, ...], Meta(max_length=NAMES_MAX)]
+    birth_date: Annotated[str, Meta(max_length=10)]
+    sex: Annotated[str, Meta(max_length=6)]
+    givens: Annotated[tuple[str, ...], Meta(max_length=NAMES_MAX)] = ()
+    elements: tuple[str, ...] = ()
+
+    def values(self, detail: str) -> tuple[str, ...]:
+        """Returns this person's known values for the Patient element `detail`, such as `gender`."""
+        values = ((self.birth_date,), (self.sex,), self.families, self.givens)
+        return tuple(filter(None, values[DETAILS.index(detail)]))
+
+    def similarity_keys(self) -> tuple[str, ...]:
+        """Returns one "family name|birth date" string per family name, for finding patients who may
+        be the same person. The result is empty if the full birth date is unknown."""
+        if len(self.birth_date) < len("1970-01-01"):
+            return ()
+        return tuple(f"{each}|{self.birth_date}" for each in self.families)
+
+
+def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:
+    """Returns the demographics in `resource` as of `at_ms`, or None if it is not a Patient."""
+    if resource.get("resourceType") != "Patient":
+        return None
+    today = instant(at_ms)[:10]
+    valid: dict[str, None] = {}
+    former: dict[str, None] = {}
+    for each in _objects(resource.get("identifier")):
+        number = _number(each)
+        if number is not None:
+            (valid if _is_valid(each, today) else former)[number] = None
+    sex = _text(resource.get("gender"))
+    return Demographics(
+        tuple(valid)[:NUMBERS_MAX],
+        tuple(former)[:NUMBERS_MAX],
+        _names(resource, "family"),
+        _text(resource.get("birthDate"))[:10],
+        sex if sex in _SEXES else "",
+        _names(resource, "given"),
+        tuple(sorted({_CHOICES.get(each, each) for each in resource} - _BOOKKEEPING)),
+    )
+
+
+def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
+    """Returns the details, such as `birthDate`, in which the person `one` differs from a second
+    person. Further arguments describe that second person, and each may be incomplete."""
+
+    def differs(detail: str) -> bool:
+        ours = one.values(detail)
+        theirs = [value for each in others for value in each.values(detail)]
+        agrees = _implies(detail, ours, theirs) or _implies(detail, theirs, ours)
+        return bool(ours and theirs) and not agrees
+
+    return tuple(filter(differs, DETAILS))
+
+
+def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
+    """Returns the details, such as `birthDate`, that `new` contradicts, omits or makes less precise
+    compared with `current`."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if (before := current.values(detail)) and not _implies(detail, new.values(detail), before)
+    )
+
+
+def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
+    """Returns the details, such as `birthDate`, that lose a value if `new` replaces `current`.
+    Dropping just one of several names counts as a loss."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if not all(_implies(detail, new.values(detail), (it,)) for it in current.values(detail))
+    )
+
+
+def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
+    """Returns whether replacing a Patient's `current` demographics with `new` would lose a birth
+    date, sex, name, patient number or whole element, such as `address`. Whole elements may be
+    dropped if `new` gives an unnamed patient a name. A patient number from one of the identifier
+    `systems` counts as lost even if another one replaces it."""
+    before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
+    is_named_now = bool(new.families) and not current.families
+    return (
+        len(after) < len(before)
+        or not issued_by(before, systems).issubset(after)
+        or not (is_named_now or set(current.elements).issubset(new.elements))
+        or bool(losses(current, new))
+    )
+
+
+def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
+    """Returns whether a value in `precise` equals one in `vague`, for a Patient `detail` such as
+    `gender`. For a birth date or given name, it may also extend it, as `1980-05` does `1980`."""
+    if detail in {"birthDate", "name.given"}:
+        return any(each.startswith(tuple(vague)) for each in precise)
+    return not set(precise).isdisjoint(vague)
+
+
+def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], str]:
+    """Returns the details by which Patients from two hospitals are compared: the set of normalized
+    (family, given) names that have both parts, and the full birth date or `""`."""
+    names = set()
+    for each in _objects(resource.get("name")):
+        given = each.get("given")
+        words = "".join(map(_text, given)) if isinstance(given, list) else ""
+        names.add((_letters(_text(each.get("family"))), _letters(words)))
+    born = _text(resource.get("birthDate"))
+    return frozenset(filter(all, names)), born if len(born) == len("1970-01-01") else ""
+
+
+def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
+    """Returns the elements, such as `birthDate`, that prevent two hospitals' Patients from being
+    accepted as the same person at `at_ms`. Hospitals share no patient number, so besides having no
+    contradiction, both Patients must have the same full name and birth date."""
+    (names, born), (other_names, other_born) = proof_of(one), proof_of(other)
+    first, second = demographics_of(one, at_ms), demographics_of(other, at_ms)
+    found = set(contradictions(first, second) if first and second else ())
+    if names.isdisjoint(other_names):
+        found.add("name")
+    if not born or born != other_born:
+        found.add("birthDate")
+    return tuple(sorted(found))
+
+
+def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
+    """Returns the patient numbers whose issuer is one of the identifier `systems`."""
+    return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)
+
+
+def identity_conflicts(
+    current: Demographics, new: Demographics, systems: Collection[str], *, changes_max: int
+) -> tuple[str, ...]:
+    """Returns the Patient elements whose change from `current` to `new` suggests another person.
+
+    The result is empty if the update is plausible. That requires that at most `changes_max` of
+    birth date, sex, family name and given name change, and not all of them. Patient numbers from
+    the identifier `systems` may not all be replaced. Removing them all counts as one change.
+    """
+    found = changes(current, new)
+    before = issued_by(current.numbers, systems)
+    if before and before.isdisjoint((*new.numbers, *new.former)):
+        if issued_by(new.numbers, systems):
+            return ("identifier",)
+        found += ("identifier",)
+    identifying = DETAILS if current.givens else DETAILS[:-1]
+    return found if len(found) > changes_max or set(identifying).issubset(found) else ()
+
+
+def format_number(issuer: str, value: str) -> str:
+    """Formats a patient number as it is stored in `Demographics`."""
+    # Escape "|" so that a value cannot imitate another issuer; the last "|" is the separator.
+    return f"{issuer}|{value.strip().replace('|', '%7C')}"
+
+
+def _number(identifier: dict[str, Value]) -> str | None:
+    value = _text(identifier.get("value")).strip()
+    issuer = _text(identifier.get("system"))
+    # An assigner issues many kinds of identifiers, but a system has only one.
+    if not issuer and _is_number_of_patient(identifier.get("type")):
+        issuer = _assigner(identifier.get("assigner"))
+    if not value or not issuer:
+        return None
+    number = format_number(issuer, value)
+    return number if len(number) <= NUMBER_CHARACTERS_MAX else None
+
+
+def _assigner(reference: Value) -> str:
+    """Returns the identifier, or else the name, of the issuer of a patient number."""
+    if not isinstance(reference, dict):
+        return ""
+    identifier = reference.get("identifier")
+    named = _text(identifier.get("value")) if isinstance(identifier, dict) else ""
+    return named or _text(reference.get("display"))
+
+
+def _is_number_of_patient(kind: Value) -> bool:
+    codings = _objects(kind.get("coding") if isinstance(kind, dict) else None)
+    return any(
+        each.get("system") == _NUMBER_TYPE_SYSTEM and each.get("code") in _NUMBER_TYPES
+        for each in codings
+    )
+
+
+def _is_valid(identifier: dict[str, Value], today: str) -> bool:
+    """Returns False for an old, expired or temporary patient number. Temporary ones get reused."""
+    if identifier.get("use") in {"old", "temp"}:
+        return False
+    period = identifier.get("period")
+    end = _text(period.get("end"))[:10] if isinstance(period, dict) else ""
+    return not end or end >= today[: len(end)]
+
+
+def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
+    """Returns the distinct family or given names of `patient`, reduced to their letters."""
+    parts = (each.get(part) for each in _objects(patient.get("name")))
+    written = (name for each in parts for name in (each if isinstance(each, list) else (each,)))
+    letters = (_letters(_text(each)) for each in written)
+    return tuple(dict.fromkeys(filter(None, letters)))[:NAMES_MAX]
+
+
+def _letters(name: str) -> str:
+    """Strips case, accents, spaces and punctuation, so that O'Brien equals OBRIEN."""
+    return "".join(filter(str.isalnum, fold(name)))
+
+
+def _objects(value: Value) -> Iterator[dict[str, Value]]:
+    for each in value if isinstance(value, list) else ():
+        if isinstance(each, dict):
+            yield each
+
+
+def _text(value: Value) -> str:
+    return value if isinstance(value, str) else ""

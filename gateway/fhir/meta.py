@@ -1,0 +1,94 @@
+"""Adds the server's elements to a resource on read, and removes them before sealing.
+
+The server controls `id`, `meta.versionId` and `meta.lastUpdated` (FHIR R4 §2.26.3.1), and names the
+author in `meta.source`. Everything else is kept exactly as the author wrote it.
+"""
+
+from typing import Final
+
+from client.bundle import is_privacy_consent, objects_at
+from client.fhir_json import Value
+from gateway.fhir.identity import instant, version_id
+from gateway.fhir.names import LEDGER_POLICY, MEMBER, NOT_ENFORCED, TRANSACTION
+from gateway.fhir.provenance import RECEIPT_FORMAT
+
+Resource = dict[str, Value]
+
+_LEDGER_MARKS: Final = {
+    "AuditEvent": [("source.observer.identifier", "system", MEMBER)],
+    "Consent": [("policy", "uri", LEDGER_POLICY)],
+    "Provenance": [
+        ("entity.what.identifier", "system", TRANSACTION),
+        ("signature", "sigFormat", RECEIPT_FORMAT),
+    ],
+}
+"""How to recognize a resource that the gateway built from the ledger, by resource type. Each item
+is (path to an object in the resource, field of that object, value that the field has)."""
+_SERVER_MANAGED: Final = (
+    "versionId",
+    "lastUpdated",
+    "source",
+    "_versionId",
+    "_lastUpdated",
+    "_source",
+)
+
+
+def without_server_elements(resource: Resource) -> Resource:
+    """Returns `resource` without the elements that the server controls, even in the `meta` of
+    contained resources. A Consent or AuditEvent is tagged as not enforced by the ledger."""
+    kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
+    if isinstance(contained := kept.get("contained"), list):
+        kept["contained"] = [
+            _without_server_meta(each) if isinstance(each, dict) else each for each in contained
+        ]
+    return _without_server_meta(with_origin(kept))
+
+
+def with_origin(resource: Resource) -> Resource:
+    """Adds the `not-enforced` tag to a client-written Consent or AuditEvent, to distinguish it from
+    those built from the ledger. Other resources are returned unchanged. The tag is put first,
+    because only a limited number of tags are indexed."""
+    if resource.get("resourceType") not in ("AuditEvent", "Consent"):
+        return resource
+    tags = [each for _, each in objects_at(resource, ("meta.tag",)) if each != NOT_ENFORCED]
+    return with_meta(resource, tag=[dict(NOT_ENFORCED), *tags])
+
+
+def is_ledgers(resource: Resource) -> bool:
+    """Returns whether `resource` looks like a Consent, AuditEvent or Provenance that the gateway
+    builds from the ledger. Clients may not store such a resource as a record."""
+    marks = _LEDGER_MARKS.get(str(resource.get("resourceType")))
+    if marks is None:
+        return False
+    return is_privacy_consent(resource) or any(
+        each.get(name) == mark
+        for path, name, mark in marks
+        for _, each in objects_at(resource, (path,))
+    )
+
+
+def _without_server_meta(resource: Resource) -> Resource:
+    kept = dict(resource)
+    meta = kept.get("meta")
+    if isinstance(meta, dict):
+        theirs = {name: value for name, value in meta.items() if name not in _SERVER_MANAGED}
+        if theirs:
+            kept["meta"] = theirs
+        else:
+            del kept["meta"]
+    return kept
+
+
+def with_server_elements(
+    resource: Resource, fhir_id: str, version: int, at_ms: int, source: str
+) -> Resource:
+    """Returns `resource` with the server's id, version, commit time and author URI (`source`).
+    These replace any stored values, which an author with its own software could have forged."""
+    ours = {"versionId": version_id(version), "lastUpdated": instant(at_ms), "source": source}
+    return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
+
+
+def with_meta(resource: Resource, **elements: Value) -> Resource:
+    meta = resource.get("meta")
+    return {**resource, "meta": {**(meta if isinstance(meta, dict) else {}), **elements}}

@@ -1,1 +1,0 @@
-"""The FHIR R4 data model: resources, bundles and errors. It uses no I/O, storage or clock."""

@@ -1,5 +1,0 @@
-"""The parts of FHIR search that need no I/O or clock. The index is in `gateway.fhir.index`.
-
-`extract` builds a resource's index entry, `query` parses a request, `paging` makes page tokens, and
-`summary` trims resources.
-"""

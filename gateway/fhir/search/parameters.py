@@ -1,0 +1,73 @@
+"""The search parameters of each type (FHIR R4 §3.1.1), from the generated definitions.
+
+Unsupported types have only the parameters that all types share. `:of-type` and composite searches
+match pairs, such as a code and a quantity, but the index stores single values. The quantity is
+therefore indexed under a parameter name that includes the code.
+"""
+
+import json
+from collections.abc import Mapping
+from typing import Final
+from zlib import crc32
+
+from gateway.fhir.r4 import R4, TEXT
+from gateway.fhir.r4 import Kind as Kind  # noqa: PLC0414 - exported
+from gateway.fhir.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
+
+_EXTRACTION: Final = 7
+"""The version of the rules that extract search values from resources. Increment it whenever they
+change."""
+TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
+"""A checksum of the indexing rules. Index entries with a different one are rebuilt."""
+
+ID: Final = Parameter("_id", "token")
+LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
+"""The `_lastUpdated` search parameter. Like `_id`, it comes from the ledger, not the content."""
+
+COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
+"""The search parameters that all resource types have, in addition to `_id` and `_lastUpdated`."""
+_TABLE: Final = {
+    name: {each.name: each for each in (*R4.common, *defined.parameters)}
+    for name, defined in R4.resources.items()
+    if defined.parameters
+}
+
+TYPES: Final = tuple(sorted(_TABLE))
+"""The resource types that have search parameters besides those that all types share."""
+
+
+def parameters_of(resource_type: str) -> Mapping[str, Parameter]:
+    """Returns a resource type's search parameters, excluding `_id` and `_lastUpdated`."""
+    return _TABLE.get(resource_type, COMMON)
+
+
+def find_parameter(resource_type: str, name: str) -> Parameter | None:
+    if name == ID.name:
+        return ID
+    return LAST_UPDATED if name == LAST_UPDATED.name else parameters_of(resource_type).get(name)
+
+
+def reference_types(parameter: Parameter) -> tuple[str, ...]:
+    """Returns the searchable types that a reference parameter can point to."""
+    if not parameter.targets:
+        return TYPES
+    return tuple(each for each in parameter.targets if each in _TABLE)
+
+
+def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
+    """Returns a copy of `parameter` whose name includes `system` and `code`. Values that occur
+    together with that code, such as the identifiers of one type, are indexed under this name. A
+    `system` of None matches any system."""
+    name = f"{parameter.name}${json.dumps([system, code])}"
+    return Parameter(name, parameter.kind, targets=parameter.targets)
+
+
+def unqualified(name: str) -> str:
+    """Returns a search parameter's `name` without the `$` suffix that the index adds to it for
+    composite and `:of-type` searches."""
+    return name.partition("$")[0]
+
+
+def code_first(parameter: Parameter) -> bool:
+    """Returns a sort key that puts the code of a composite search parameter before its value."""
+    return parameter.kind != "token"

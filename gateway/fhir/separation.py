@@ -1,0 +1,114 @@
+"""Separates the records of two people who were filed under one pseudonym."""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from client.fhir_json import Value
+from gateway.fhir.identity import record_id
+from gateway.fhir.ownership import subjects
+from gateway.fhir.references import references
+from gateway.fhir.rewriting import split_suffix
+
+_ID: Final = re.compile(rb"(?<![0-9a-f])(?:[0-9a-f]{64}|[0-9a-f]{32})(?![0-9a-f])")
+"""Matches a record id or pseudonym anywhere in a resource."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class StoredRecord:
+    """A record and the transaction that created it. `resource` is empty if it is not FHIR."""
+
+    record: bytes
+    transaction: bytes
+    resource: dict[str, Value]
+
+    def names(self) -> Iterator[str]:
+        """Yields each form of reference to this record, by ledger id or client-assigned id."""
+        kind, own_id = self.resource.get("resourceType"), self.resource.get("id")
+        yield f"{kind}/{record_id(self.record)}"
+        if isinstance(own_id, str):
+            yield f"{kind}/{own_id}"
+            yield f"urn:uuid:{own_id}"
+
+
+@dataclass(frozen=True, slots=True)
+class Separation:
+    """How to split two people's mixed-up records. `moved` lists those that go to the other person,
+    with Patient resources last. `unclear` lists those that could belong to either, which stay. It
+    is empty if no Patient moves."""
+
+    moved: tuple[bytes, ...]
+    unclear: tuple[bytes, ...]
+
+
+def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
+    """Decides which `records` filed under one pseudonym must move to a second person.
+
+    Those in `chosen` always move. Any other record moves if the Patient that it is about moves. If
+    its subject is missing or unclear, it is treated like the Patient written in the same
+    transaction or, failing that, like the resources that refer to it.
+    """
+    patients = [each for each in records if _is_patient(each)]
+    sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}
+    sides |= dict.fromkeys(chosen, True)
+    by_name = _sides((name, sides[each.record]) for each in patients for name in each.names())
+    by_transaction = _sides((each.transaction, sides[each.record]) for each in patients)
+    _decide(sides, records, by_name, _subjects)
+    _decide(sides, records, by_transaction, lambda each: (each.transaction,))
+    by_reference = _sides(
+        (_bare(text), sides[each.record])
+        for each in records
+        if each.record in sides
+        for _, text in references(each.resource)
+    )
+    _decide(sides, records, by_reference, StoredRecord.names)
+    moving = sorted((each for each in records if sides.get(each.record)), key=_is_patient)
+    unclear = [each.record for each in records if each.record not in sides]
+    divided = any(sides[each.record] for each in patients)
+    return Separation(tuple(each.record for each in moving), tuple(unclear) if divided else ())
+
+
+def _sides(pairs: Iterable[tuple[str | bytes, bool]]) -> dict[str | bytes, set[bool]]:
+    found: dict[str | bytes, set[bool]] = {}
+    for name, side in pairs:
+        found.setdefault(name, set()).add(side)
+    return found
+
+
+def _decide(
+    sides: dict[bytes, bool],
+    records: Iterable[StoredRecord],
+    known: Mapping[str | bytes, set[bool]],
+    names: Callable[[StoredRecord], Iterable[str | bytes]],
+) -> None:
+    """Assigns each of `records` to one of the two people being separated, and stores the result in
+    `sides`. `names` returns a record's clues, such as its references, and `known` maps each clue to
+    the people whom it indicates. Records whose clues are missing or conflict are skipped."""
+    for each in records:
+        found = {side for name in names(each) for side in known.get(name, ())}
+        if len(found) == 1:
+            sides.setdefault(each.record, *found)
+
+
+def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
+    """Rewrites the record ids and pseudonyms in `content`. `moved` maps old ones to new."""
+
+    def replaced(found: re.Match[bytes]) -> bytes:
+        old = bytes.fromhex(found.group().decode())
+        return moved.get(old, old).hex().encode()
+
+    return _ID.sub(replaced, content)
+
+
+def _is_patient(records: StoredRecord) -> bool:
+    return records.resource.get("resourceType") == "Patient"
+
+
+def _subjects(records: StoredRecord) -> Iterator[str]:
+    for each in subjects(records.resource):
+        yield _bare(each.reference)
+
+
+def _bare(reference: str) -> str:
+    return split_suffix(reference)[0].partition("/_history/")[0]

@@ -1,0 +1,119 @@
+"""Routes that capture a document as a job, or one event synchronously (EPCIS 2.0 §12.6)."""
+
+import struct
+from typing import Final
+from urllib.parse import quote
+
+from aiohttp import web
+
+from client.epcis.faults import Fault
+from client.epcis.xml import NODES_MAX, is_xml
+from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
+from client.fhir_json import Value
+from gateway.epcis.model.documents import single_event
+from gateway.epcis.problem import EpcisProblem, not_found
+from gateway.epcis.service.composing import invalid
+from gateway.epcis.service.jobs import JOB_ID_BYTES
+from gateway.http.epcis import tokens
+from gateway.http.epcis.context import DOCUMENT_BYTES_MAX, JSON_TYPES, RequestContext, json_response
+from gateway.http.epcis.lists import per_page
+from node.api.server.bodies import read_bounded
+from node.api.server.body_memory import HELD
+from node.api.server.problems import Problem
+
+LIMIT_HEADERS: Final = {
+    "GS1-EPCIS-Capture-Limit": str(TRANSACTION_EVENTS_MAX),
+    "GS1-EPCIS-Capture-File-Size-Limit": str(DOCUMENT_BYTES_MAX),
+}
+
+CAPTURE_TYPES: Final = (*JSON_TYPES, "application/xml", "text/xml")
+
+_XML_NODE_BYTES: Final = 400
+"""The bytes of memory that an XML element or attribute takes while its document is parsed."""
+_NAME: Final = struct.Struct(">QQ")
+"""Converts between a 16-byte capture job ID and the two integers that a pagination token stores."""
+
+
+async def capture(context: RequestContext) -> web.Response:
+    """Handles `POST /capture` by creating a job that continues after the response."""
+    behaviour, options = context.behaviour(), context.capture_options()
+    if options.intake:
+        behaviour = "rollback"  # Later events must not ship what an earlier one failed to bring in.
+    raw = await _body(context)
+    try:
+        job = await context.gateway.supply.captures.accept(context.caller, raw, behaviour, options)
+    except EpcisProblem as error:
+        if error.status == 413:
+            error.headers.update(LIMIT_HEADERS)
+        raise
+    location = f"{context.base}/capture/{job.id.hex()}"
+    headers = {"Location": location, "GS1-Capture-Error-Behaviour": behaviour, **LIMIT_HEADERS}
+    return json_response(context, job.document(), 202, headers)
+
+
+async def jobs(context: RequestContext) -> web.Response:
+    """Handles `GET /capture` by listing the caller's own jobs, newest first."""
+    page = per_page(context)
+    store, after = context.gateway.supply.jobs, _after(context)
+    rest = await context.in_thread(lambda: store.page(context.caller, after, page + 1))
+    more = rest[page - 1 : page + 1]
+    last = more[0] if len(more) == 2 else None
+    place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
+    headers = tokens.next_link(context, place)
+    documents: list[Value] = [each.document() for each in rest[:page]]
+    return json_response(context, documents, headers=headers)
+
+
+async def job(context: RequestContext) -> web.Response:
+    text: str = context.call.arguments["captureID"]
+    try:
+        name = bytes.fromhex(text)
+    except ValueError:
+        name = b""
+    if len(name) != JOB_ID_BYTES or name.hex() != text:
+        raise not_found("capture_job", "path.captureID")
+    store = context.gateway.supply.jobs
+    found = await context.in_thread(lambda: store.get(context.caller, name))
+    if found is None:
+        raise not_found("capture_job", "path.captureID")
+    headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
+    return json_response(context, found.document(), headers=headers)
+
+
+async def capture_event(context: RequestContext) -> web.Response:
+    """Handles `POST /events` by capturing one event and returning it once it is committed."""
+    options = context.capture_options()
+    raw = await _body(context)
+    captured, is_export = await context.gateway.supply.captures.capture(raw, options)
+    location = f"{context.base}/events/{quote(captured.id, safe='')}"
+    headers = {"Location": location, "GS1-EPC-Format": "Never_Translates"}
+    if is_export:
+        headers["Medlock-Export"] = "true"
+    return json_response(context, single_event(captured), 201, headers)
+
+
+async def _body(context: RequestContext) -> bytes:
+    """Reads a document to capture, whose format must agree with its media type."""
+    request = context.request
+    try:
+        raw = await read_bounded(request, CAPTURE_TYPES, DOCUMENT_BYTES_MAX)
+    except Problem as error:
+        if error.status == 413:
+            error.headers.update(LIMIT_HEADERS)
+            error.fix = "send fewer events per request"
+        raise
+    sent_as = "json" if request.content_type in JSON_TYPES else "xml"
+    if is_xml(raw) != (sent_as == "xml"):
+        cause = f"the Content-Type says {sent_as.upper()}, but the body has another format"
+        raise invalid((Fault(f"{sent_as}.malformed", "", cause),))
+    if sent_as == "xml":
+        request[HELD].hold(len(raw) + _XML_NODE_BYTES * min(len(raw) // len("<a/>"), NODES_MAX))
+    return raw
+
+
+def _after(context: RequestContext) -> tuple[int, bytes] | None:
+    text = dict(context.query).get("nextPageToken")
+    if text is None:
+        return None
+    created_ms, *name = tokens.read(context, text, 3)
+    return created_ms, _NAME.pack(*name)

@@ -1,0 +1,331 @@
+"""Uploads and downloads of Binary (FHIR R4 §2.16), as a resource or as streamed raw bytes.
+
+Even a raw upload is sealed as the Binary's canonical JSON, built and parsed in bounded memory, so
+that the command line and other gateways can read it like any other record.
+"""
+
+import asyncio
+import base64
+import re
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from aiohttp import web
+
+from client.crypto.category import CategoryKey
+from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
+from client.crypto.label import encode_label
+from client.fhir_json import canonical
+from gateway.fhir.bundles import Request, SingleWrite, location
+from gateway.fhir.identity import record_id
+from gateway.fhir.meta import with_server_elements, without_server_elements
+from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.references import relative
+from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
+from gateway.http.fhir.context import RequestContext, Resource, resource_response, version_headers
+from gateway.http.fhir.errors import unknown
+from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
+from gateway.http.fhir.reads import resolve_record, version_in_path
+from gateway.http.fhir.writes import check_query, check_valid
+from gateway.index.record_index import IndexItem
+from gateway.records.writing import Destination, Draft
+from gateway.repository.client_ids import resolve_references
+from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
+from gateway.repository.transactions import TransactionWriter
+from ledger.ids import new_record_id
+from node.api.server.bodies import too_slow
+from node.api.server.body_memory import HELD
+from node.api.server.limits import STREAM_BYTES
+from node.backend import Busy
+from node.blocks.admission import QUOTA_EXCEEDED
+from storage.attachments import AttachmentWriter
+from storage.errors import QuotaExceeded
+
+SECURITY_CONTEXT: Final = "X-Security-Context"
+"""The header that names the patient of a raw upload, as `Patient/…` (FHIR R4 §2.16.2)."""
+COMMIT_S: Final = 60.0
+"""How long a raw Binary upload may take to be committed, in seconds. This includes sending the
+attachment to a quorum."""
+_MEDIA_TYPE: Final = re.compile(
+    r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
+)
+_SANDBOX_HEADERS: Final = {
+    "Content-Disposition": "attachment",
+    "Content-Security-Policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+}
+"""Headers that disable active content: any member can upload HTML or SVG, and it is served from the
+same origin as the web app."""
+_BASE64_GROUP_BYTES: Final = 3 << 14
+"""How many bytes are base64-encoded at a time. It is a multiple of three, to avoid padding."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Uploaded:
+    """A stored upload: the keys that encrypt it, and its ciphertext's hash and size in bytes."""
+
+    data_key: DataKey
+    key: CategoryKey
+    digest: bytes
+    size: int
+
+
+async def create(context: RequestContext) -> web.Response:
+    """Handles `POST Binary`, which stores raw bytes or a FHIR Binary resource as a record."""
+    check_query(context)
+    media_type = context.request.headers.get("Content-Type", "").strip()
+    if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
+        return await _create_resource(context)
+    return await _create_raw(context, media_type)
+
+
+async def _create_resource(context: RequestContext) -> web.Response:
+    resource = await context.resource("Binary")
+    await check_valid(context, resource)
+    resource = await _resolved(context, resource)
+    destination = await _destination(context, resource)
+    owner = destination.owner
+    bare = without_server_elements(resource)
+    record = new_record_id(owner, context.gateway.submitter.random(16))
+    content = canonical(bare)
+    async with context.gateway.record_index.being_written([record]):
+        written = await context.gateway.writer.write(
+            [destination],
+            lambda draft: draft.put(destination, content, record),
+            actor=context.requester.principal,
+        )
+        key = await context.gateway.writer.key_for(owner, destination.category)
+        return await _created(context, record, written.committed.height, key, bare)
+
+
+async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
+    if not _MEDIA_TYPE.match(media_type):
+        raise problem(
+            415,
+            "http.media_type",
+            "expected the media type of the uploaded bytes",
+            "http.content-type",
+        )
+    if context.request.headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise problem(
+            415,
+            "http.compressed_body",
+            "compressed bodies are not supported",
+            "http.content-encoding",
+        )
+    context.request[HELD].hold(STREAM_BYTES)
+    context.call.api.check_writable()
+    header = context.request.headers.get(SECURITY_CONTEXT, "")
+    local = relative(header, context.base)
+    if local is None:
+        raise _no_owner(422 if header else 400)
+    rest: Resource = {
+        "resourceType": "Binary",
+        "securityContext": {"reference": f"{local[0]}/{local[1]}"},
+    }
+    rest = await _resolved(context, rest)
+    try:
+        destination = await _destination(context, rest)
+    except FhirProblem:
+        raise _no_owner(422) from None
+    owner = destination.owner
+    size = await _declared_size(context)
+    head, tail = head_and_tail(media_type, rest)
+    record = new_record_id(owner, context.gateway.submitter.random(16))
+    key = await context.gateway.writer.key_for(owner, destination.category)
+    uploaded = await _upload(context, record, key, (head, size, tail))
+
+    def compose(draft: Draft) -> None:
+        if draft.key(destination).name != key.name:
+            raise Busy(
+                "category.rotated",
+                "the category key was rotated during the upload; send the Binary again",
+            )
+        draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
+
+    async with context.gateway.record_index.being_written([record]):
+        written = await context.gateway.writer.write(
+            [destination], compose, actor=context.requester.principal, timeout_s=COMMIT_S
+        )
+        described: Resource = {"contentType": media_type, **rest}
+        return await _created(context, record, written.committed.height, key, described)
+
+
+async def _declared_size(context: RequestContext) -> int:
+    size = context.request.content_length
+    if not size:
+        raise problem(
+            411,
+            "http.length_required",
+            "the request must declare its body size",
+            "http.content-length",
+            fix="send a Content-Length header instead of a chunked body",
+        )
+    parameters = await context.in_thread(context.gateway.submitter.parameters)
+    whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
+    if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
+        raise problem(
+            413, "http.body_too_large", "the Binary is too large to store", "http.content-length"
+        )
+    return size
+
+
+async def _resolved(context: RequestContext, resource: Resource) -> Resource:
+    """Returns `resource` with client-assigned ids in its references replaced by ledger ids."""
+    entry = SingleWrite(0, None, resource, None)
+    (resolved,) = await context.in_thread(lambda: resolve_references(context, [entry]))
+    return resolved.resource or resource
+
+
+async def _destination(context: RequestContext, resource: Resource) -> Destination:
+    entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
+    return await TransactionWriter(context, [entry]).destination()
+
+
+def _no_owner(status: int) -> FhirProblem:
+    return problem(
+        status,
+        "binary.no_owner",
+        "expected a reference to a Patient on this server, or to a resource about one",
+        "http.x-security-context",
+        code="required",
+    )
+
+
+async def _upload(
+    context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
+) -> _Uploaded:
+    """Encrypts the request body as it arrives, and writes it to the node's attachment store as the
+    content of `record`. `key` is the category key. `parts` is (the Binary's JSON before the data,
+    the body's size in bytes, the JSON after the data)."""
+    submitter, backend = context.gateway.submitter, context.call.backend
+    head, body_size, tail = parts
+    content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
+    data_key = DataKey(
+        content_id_of(key, submitter.network.chain_id, record, 1),
+        submitter.random(DEK_BYTES),
+        encode_label("Binary"),
+    )
+    sealer = ContentSealer(content_size, data_key, key, submitter.random)
+    size = sealed_size(content_size)
+    try:
+        writer = await context.in_thread(
+            lambda: backend.attachments.writer(None, size, submitter.account)
+        )
+    except QuotaExceeded:
+        raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
+    try:
+        await context.in_thread(lambda: writer.write(sealer.update(head)))
+        await _copy_body(context, sealer, writer, body_size)
+        digest = await context.in_thread(lambda: _finish_upload(sealer, writer, tail))
+    finally:
+        await context.in_thread(writer.close)
+    backend.uploaded(digest, size)
+    return _Uploaded(data_key, key, digest, size)
+
+
+async def _copy_body(
+    context: RequestContext, sealer: ContentSealer, writer: AttachmentWriter, size: int
+) -> None:
+    content, buffer, seen = context.request.content, bytearray(), 0
+
+    def step(raw: bytes) -> None:
+        writer.write(sealer.update(base64.b64encode(raw)))
+
+    while not content.at_eof():
+        try:
+            async with asyncio.timeout(CHUNK_S_MAX):
+                chunk = await content.readany()
+        except TimeoutError:
+            raise too_slow() from None
+        buffer += chunk
+        seen += len(chunk)
+        if seen > size:
+            raise _size_mismatch()
+        whole = len(buffer) // _BASE64_GROUP_BYTES * _BASE64_GROUP_BYTES
+        if whole:
+            ready = bytes(buffer[:whole])
+            del buffer[:whole]
+            await context.in_thread(partial(step, ready))
+    if seen != size:
+        raise _size_mismatch()
+    await context.in_thread(lambda: step(bytes(buffer)))
+
+
+def _size_mismatch() -> FhirProblem:
+    return problem(400, "http.cut_body", "the body size does not match Content-Length", "http.body")
+
+
+def _finish_upload(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes) -> bytes:
+    writer.write(sealer.update(tail))
+    for chunk in sealer.finish():
+        writer.write(chunk)
+    return writer.finish()
+
+
+async def _created(
+    context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
+) -> web.Response:
+    block = await context.in_thread(lambda: context.call.backend.store.block(height))
+    assert block is not None, "a committed block is missing from the store"
+    at_ms = block.header.timestamp_ms
+    shown = {name: value for name, value in described.items() if name != "data"}
+    name = key.name
+    item = IndexItem(record, 1, name.category, name.author, at_ms, shown)
+    await context.in_thread(lambda: context.gateway.record_index.add([item]))
+    fhir_id = record_id(record)
+    headers = {
+        **version_headers(1, at_ms),
+        "Location": f"{context.base}/{location('Binary', fhir_id, 1)}",
+    }
+    if context.prefer.returns == "minimal":
+        return web.Response(status=201, headers=headers)
+    return resource_response(
+        with_server_elements(shown, fhir_id, 1, at_ms, context.source), 201, headers
+    )
+
+
+async def read(context: RequestContext) -> web.StreamResponse:
+    """Handles a read of a Binary. Returns its raw bytes unless the client asks for FHIR."""
+    version = version_in_path(context)
+    record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
+    stream = await context.gateway.reader.stream(context.requester, record, version)
+    known = await context.in_thread(lambda: context.gateway.record_index.type_of(record))
+    if known not in {None, "Binary"}:
+        raise unknown()
+    entry = stream.entry
+    headers = version_headers(entry.version, entry.timestamp_ms)
+    if entry.version in if_none_match(context.request):
+        return web.Response(status=304, headers=headers)
+    parts = BinaryParts(stream.chunks, context.call.backend)
+    await parts.open()
+    if wants_resource(context.request, parts.media_type):
+        chunks = parts.as_fhir(record_id(stream.record), entry)
+        return await stream_response(context, {**headers, "Content-Type": CONTENT_TYPE}, chunks)
+    headers |= {**_SANDBOX_HEADERS, "Content-Type": parts.media_type}
+    return await stream_response(context, headers, parts.as_bytes())
+
+
+async def stream_response(
+    context: RequestContext, headers: dict[str, str], chunks: AsyncIterator[bytes]
+) -> web.StreamResponse:
+    """Streams `chunks` as the response body. An error before the first chunk produces a normal
+    error response, and a later error resets the connection."""
+    first = await anext(chunks, b"")
+    response = web.StreamResponse(headers=headers | context.warning_header)
+    if context.request.method == "HEAD":
+        return response
+    await response.prepare(context.request)
+    try:
+        async with asyncio.timeout(CHUNK_S_MAX):
+            await response.write(first)
+        async for chunk in chunks:
+            for start in range(0, len(chunk), CHUNK_BYTES):
+                async with asyncio.timeout(CHUNK_S_MAX):
+                    await response.write(chunk[start : start + CHUNK_BYTES])
+    except Exception as error:
+        # Resetting the connection tells the client that the response is incomplete.
+        raise ConnectionResetError("the download was interrupted") from error
+    await response.write_eof()
+    return response

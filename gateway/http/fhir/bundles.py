@@ -1,0 +1,214 @@
+"""Transaction and batch bundles (FHIR R4 §3.1.0.11).
+
+A FHIR transaction becomes exactly one ledger transaction; if it does not fit, all of it is rejected
+(413). Each write in a batch becomes a separate ledger transaction.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from gateway.fhir.bundles import (
+    BundleRequest,
+    Entry,
+    EntryResponse,
+    location,
+    read_bundle,
+    response_bundle,
+)
+from gateway.fhir.outcome import FhirProblem, outcome, problem
+from gateway.fhir.planning import EntryNames, Lookup
+from gateway.fhir.search.problem import SearchProblem
+from gateway.fhir.supported import Interaction
+from gateway.http.fhir import errors, reads
+from gateway.http.fhir.context import RequestContext, Resource
+from gateway.http.fhir.negotiation import version_in
+from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
+from gateway.http.fhir.writes import check_query, execute, representation
+from gateway.repository.client_ids import is_client_id
+from gateway.repository.conditions import with_ids
+from gateway.repository.transactions import StepResult
+
+BATCH_CONCURRENCY: Final = 8
+"""The number of batch entries processed concurrently."""
+_LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
+_INTERACTIONS: Final[dict[str, Interaction]] = {
+    "POST": "create",
+    "PUT": "update",
+    "PATCH": "patch",
+    "DELETE": "delete",
+}
+
+
+async def bundle(context: RequestContext) -> Resource:
+    """Handles `POST` to the FHIR base URL by executing a transaction or batch bundle."""
+    check_query(context)
+    value = await context.resource("Bundle")
+    parsed = await context.in_thread(lambda: read_bundle(value))
+    if parsed.kind == "transaction":
+        responses = await _transaction(context, parsed)
+    else:
+        responses = await _batch(context, parsed.entries)
+    return await context.in_thread(lambda: response_bundle(parsed.kind, responses))
+
+
+async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
+    """Executes the FHIR transaction `parsed`: commits its writes, then runs its reads. A failed
+    read cannot undo the commit, so it fails the whole request only if there are no writes."""
+    read_entries = [each for each in parsed.entries if each.request and each.request.is_read]
+    writes = [each for each in parsed.entries if each.request and not each.request.is_read]
+    await context.in_thread(lambda: _check_allowed(context, writes or read_entries))
+    if not writes:
+        return await _read_all(context, read_entries)
+    try:
+        done = await execute(context, writes)
+    except FhirProblem:
+        raise
+    except Exception as error:
+        raise _for_bundle(errors.to_problem(error)) from error
+    responses = {each.step.entry.index: _response(context, each) for each in done}
+    targets = {each.step.entry.index: f"{each.step.type}/{each.fhir_id}" for each in done}
+    names = EntryNames(writes)
+
+    def bound(entry: Entry) -> Entry:
+        def target(name: str) -> str | None:
+            found = names.find(name, entry)
+            return None if found is None else targets[found.index]
+
+        if entry.request is None or entry.request.query is None:
+            return entry
+        try:
+            search = with_ids(Lookup(entry.request.type, entry.request.query), names, target)
+        except SearchProblem as error:
+            return replace(entry, problem=errors.to_problem(error))
+        return replace(entry, request=replace(entry.request, query=search.query))
+
+    read = await _batch(context, await context.in_thread(lambda: list(map(bound, read_entries))))
+    responses |= {entry.index: each for entry, each in zip(read_entries, read, strict=True)}
+    return [responses[each.index] for each in parsed.entries]
+
+
+def _for_bundle(error: FhirProblem) -> FhirProblem:
+    """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
+    issues = (replace(each, expression=("Bundle",)) for each in error.issues)
+    return FhirProblem(error.status, *issues, headers=error.headers)
+
+
+def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
+    for each in entries:
+        request = each.request
+        assert request is not None, "a validated bundle entry must have a request"
+        if request.is_read:
+            _interaction(context, each)
+        else:
+            _check_type(each)
+            context.require(_LETTERS[request.method], request.type, each.request_expression("url"))
+
+
+def _check_type(entry: Entry) -> None:
+    assert entry.request is not None
+    place = entry.request_expression("url")
+    reads.known_type(entry.request.type, place)
+    request, interaction = entry.request, _INTERACTIONS[entry.request.method]
+    if (request.type, request.method) == ("Binary", "PUT") and is_client_id(request.id or ""):
+        interaction = "create"  # An import must be able to send an attachment again.
+    reads.check_interaction(request.type, interaction, place)
+
+
+async def _batch(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
+    slots = asyncio.Semaphore(BATCH_CONCURRENCY)
+
+    async def one(entry: Entry) -> EntryResponse:
+        async with slots:
+            return await _batch_entry(context, entry)
+
+    return list(await asyncio.gather(*(one(each) for each in entries)))
+
+
+async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
+    """Executes one batch entry. A failure becomes its response and does not affect the others."""
+    try:
+        if entry.problem is not None:
+            raise entry.problem  # noqa: TRY301 - handled below like any other error
+        assert entry.request is not None, "a valid bundle entry must have a request"
+        _check_allowed(context, [entry])
+        if entry.request.is_read:
+            return await _read(context, entry)
+        (done,) = await execute(context, [entry])
+        return _response(context, done)
+    except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
+        failure = errors.to_problem(error)
+        return EntryResponse(failure.status, outcome=failure.document())
+
+
+async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
+    """Runs a bundle's read entries concurrently, so that their accesses are logged in fewer blocks.
+    Raises the first error that occurs."""
+    responses = []
+    for start in range(0, len(entries), BATCH_CONCURRENCY):
+        some = [_read(context, each) for each in entries[start : start + BATCH_CONCURRENCY]]
+        for result in await asyncio.gather(*some, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            responses.append(result)
+    return responses
+
+
+async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
+    request = entry.request
+    assert request is not None, "a validated bundle entry must have a request"
+    interaction, arguments = _interaction(context, entry)
+    found = await interaction.work(context.for_entry(entry, arguments))
+    if isinstance(found, reads.FoundVersion):
+        response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
+        known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
+        if known is not None and version_in(known, place) == found.version:
+            return replace(response, status=304, resource=None)
+    else:
+        response = EntryResponse(200, resource=found)
+    return replace(response, resource=None) if request.method == "HEAD" else response
+
+
+def _interaction(
+    context: RequestContext, entry: Entry
+) -> tuple[ReadInteraction, Mapping[str, str]]:
+    """Returns the read-only FHIR interaction and path parameters for an entry's URL. Raises
+    `FhirProblem` if there is no such interaction, or the token's scopes do not allow it."""
+    assert entry.request is not None, "a validated bundle entry must have a request"
+    place, path = entry.request_expression("url"), entry.request.path
+    method = "POST" if entry.request.method == "POST" else "GET"
+    for interaction in READ_INTERACTIONS:
+        arguments = interaction.arguments(path) if interaction.method == method else None
+        if arguments is None:
+            continue
+        if interaction.permissions:
+            resource_type = interaction.resource_type or reads.known_type(arguments["type"], place)
+            context.require(interaction.permissions, resource_type, place)
+        return interaction, arguments
+    raise problem(
+        400,
+        "bundle.unsupported_read",
+        "expected the relative URL of a read, search, history or operation",
+        place,
+        code="not-supported",
+    )
+
+
+def _response(context: RequestContext, done: StepResult) -> EntryResponse:
+    written = done.version is not None and done.fhir_id is not None
+    place = None
+    if done.fhir_id is not None and done.version is not None:
+        place = location(done.step.type, done.fhir_id, done.version)
+    elif done.fhir_id is not None and done.status == 200:
+        place = f"{done.step.type}/{done.fhir_id}"
+    with_body = context.prefer.returns == "representation" and written and done.resource is not None
+    report = outcome(()) if context.prefer.returns == "OperationOutcome" else None
+    return EntryResponse(
+        done.status,
+        place,
+        done.version,
+        done.updated_ms,
+        representation(context, done) if with_body else None,
+        report,
+    )

@@ -1,0 +1,211 @@
+"""Serves `_history`: the versions of one resource, one type or all types (FHIR R4 §3.1.0.12).
+
+Access to every returned version is checked and logged. The history of a type, or of all types,
+reveals which resources exist, so it is restricted like a search.
+"""
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from client.fhir_json import Number, Value
+from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
+from gateway.fhir.identity import etag, instant, record_id
+from gateway.fhir.outcome import outcome as operation_outcome
+from gateway.fhir.search.index import Position, Version
+from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
+from gateway.http.fhir import errors
+from gateway.http.fhir.context import RequestContext, Resource
+from gateway.http.fhir.inputs import Inputs
+from gateway.http.fhir.reads import (
+    check_interaction,
+    known_type,
+    opened_resource,
+    resolve_record,
+    type_and_id,
+)
+from gateway.http.fhir.searches import searchable_types
+from gateway.records.reading import Opened
+from gateway.repository import patient_searches
+from gateway.repository.limits import HISTORY_VERSIONS_MAX
+from gateway.repository.resources import to_response_resource
+from ledger import queries
+from ledger.state import StateReader
+
+_PARAMETERS: Final = ("_at", "_count", "_since", "_page")
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """The filters of a history request: the page size (`_count`), the earliest change (`_since`, in
+    Unix ms), and a period during which a version must have been current (`_at`)."""
+
+    count: int
+    since_ms: int | None
+    at: DateRange
+
+    @staticmethod
+    def of(inputs: Inputs) -> "_Selection":
+        return _Selection(
+            inputs.count(HISTORY_VERSIONS_MAX) or HISTORY_VERSIONS_MAX,
+            inputs.instant("_since"),
+            inputs.date("_at") or DateRange(OPEN_LOW_MS, OPEN_HIGH_MS),
+        )
+
+    def numbers(self, state: StateReader, record: bytes) -> range:
+        """Returns the record's version numbers that match `_since` and `_at`, oldest first."""
+        current = queries.record(state, record)
+        every = range(1, 1 if current is None else current.version + 1)
+
+        def before(at_ms: int) -> int:
+            return bisect_left(every, at_ms, key=lambda each: _time(state, record, each))
+
+        first = max(before(self.since_ms or 0), before(self.at.low + 1) - 1)
+        return every[first : before(self.at.high)]
+
+
+async def instance_history(context: RequestContext) -> Resource:
+    """Handles `GET Type/id/_history`."""
+    resource_type, fhir_id = type_and_id(context)
+    check_interaction(resource_type, "history-instance", "http.type")
+    inputs = await Inputs.of(context, _PARAMETERS)
+    wanted, position = _Selection.of(inputs), inputs.position()
+    record = await resolve_record(context, resource_type, fhir_id)
+    reader = context.gateway.reader
+
+    def fetch() -> tuple[range, int]:
+        with context.call.backend.store.snapshot() as state:
+            current = queries.record(state, record)
+            if current is None:
+                raise errors.unknown()
+            last_readable = current.version - 1 if current.retracted else current.version
+            return wanted.numbers(state, record), last_readable
+
+    numbers, last_readable = await context.in_thread(fetch)
+    rest = range(numbers.start, numbers.stop if position is None else position.offset)[::-1]
+    page = [
+        Version(record, each, resource_type, each > last_readable) for each in rest[: wanted.count]
+    ]
+    outcomes = await _opened(context, page)
+    parsed = partial(opened_resource, context, resource_type)
+    if not outcomes:
+        # Only a caller who may read a version may learn that the history exists.
+        await reader.open_with(context.requester, record, last_readable, parsed)
+    for each in outcomes.values():
+        if isinstance(each, ReadError):
+            raise each
+        await context.in_thread(partial(parsed, each))
+    following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
+    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
+    return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}
+
+
+async def type_history(context: RequestContext) -> Resource:
+    """Handles `GET Type/_history` and `GET _history`."""
+    if "type" in context.call.arguments:
+        types: Sequence[str] = [known_type(context.call.arguments["type"])]
+        check_interaction(types[0], "history-type", "http.type")
+    else:
+        types = searchable_types(context)
+    patient_searches.check_history(context, types)
+    inputs = await Inputs.of(context, _PARAMETERS)
+    wanted, position = _Selection.of(inputs), inputs.position()
+    await context.gateway.index_status.wait_until_resumed()
+    if context.searchable is None:
+        await context.confirm_consents()
+
+    def fetch() -> tuple[list[Version], Position | None]:
+        with context.view() as view:
+            found = view.history(types, wanted.since_ms, wanted.count, position)
+        context.omitted.changed = found.changed
+        with context.call.backend.store.snapshot() as state:
+            page = [
+                each
+                for each in found.versions
+                if each.version in wanted.numbers(state, each.record)
+            ]
+        return page, found.next
+
+    page, following = await context.in_search_thread(fetch)
+    outcomes = await _opened(context, page)
+    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
+    return {**bundle, "link": inputs.links(following)}
+
+
+async def _opened(
+    context: RequestContext, page: Sequence[Version]
+) -> dict[Version, Opened | ReadError]:
+    readable = [each for each in page if not each.deleted]
+    versions = [(each.record, each.version) for each in readable]
+    return dict(
+        zip(
+            readable,
+            await context.gateway.reader.versions(context.requester, versions),
+            strict=True,
+        )
+    )
+
+
+def _time(state: StateReader, record: bytes, version: int) -> int:
+    entry = queries.record_version(state, record, version)
+    assert entry is not None, "a version of the record is missing from the ledger"
+    return entry.timestamp_ms
+
+
+def _bundle(
+    context: RequestContext, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadError]
+) -> Resource:
+    entries: list[Value] = [
+        entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
+    ]
+    if warnings := list(context.warnings()):
+        # Every history entry needs a request and a response (bdl-3, bdl-4).
+        request: Resource = {"method": "GET", "url": context.path[1:]}
+        entries.append(
+            {
+                "request": request,
+                "response": {"status": "200", "outcome": operation_outcome(warnings)},
+            }
+        )
+    bundle: Resource = {"resourceType": "Bundle", "type": "history"}
+    return {**bundle, "entry": entries} if entries else bundle
+
+
+def _entry(
+    context: RequestContext, version: Version, outcome: Opened | ReadError | None
+) -> Resource | None:
+    """Returns the Bundle entry for a record `version`, or None if the caller may not see it.
+    `outcome` is the result of reading it. An unreadable version is listed with its error."""
+    url = f"{version.type}/{record_id(version.record)}"
+    method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
+    if version.deleted:
+        method, status = "DELETE", "204"
+    at_ms = _time(context.call.backend.store.state, version.record, version.version)
+    response: Resource = {
+        "status": status,
+        "etag": etag(version.version),
+        "lastModified": instant(at_ms),
+    }
+    entry: Resource = {
+        "fullUrl": f"{context.base}/{url}",
+        "request": {"method": method, "url": version.type if method == "POST" else url},
+        "response": response,
+    }
+    if isinstance(outcome, Opened):
+        try:
+            resource = to_response_resource(context.gateway, outcome)
+        except Unreadable as error:
+            outcome = error
+        else:
+            # An earlier version may have a different type, which the token might not cover.
+            return (
+                {**entry, "resource": resource}
+                if resource["resourceType"] == version.type
+                else None
+            )
+    if isinstance(outcome, Unavailable | Unreadable | TooLarge):
+        response["outcome"] = errors.to_problem(outcome).document()
+        return entry
+    return entry if version.deleted else None

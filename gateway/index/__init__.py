@@ -1,0 +1,1 @@
+"""The record index: what can be searched, and who may see it."""

@@ -1,0 +1,580 @@
+"""The record index, which makes the records that this organization can decrypt searchable.
+
+It contains the current versions of the organization's own writes, of organizations' shared records,
+and of other records that it has read. Being indexed grants no access: every search checks the
+caller's permissions. The index is local to the gateway and can be rebuilt from the chain.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, tzinfo
+from functools import cache, partial
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import InvalidMessage
+from client.crypto.category import CategoryKey, CategoryName
+from client.errors import Tampered
+from client.fhir_json import Value, parse
+from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
+from gateway.core.index_status import FIRST_LIVE
+from gateway.core.submitter import Submitter
+from gateway.core.turns import Claims, Turns
+from gateway.database import Rows, cursors
+from gateway.fhir.demographics import demographics_of
+from gateway.fhir.identity import RECORD_BYTES, to_pseudonym, to_record
+from gateway.fhir.meta import is_ledgers, with_meta, with_origin
+from gateway.fhir.names import source_of
+from gateway.fhir.ownership import SHAREABLE_TYPES
+from gateway.fhir.search.entry import Entry
+from gateway.fhir.search.extract import Extractor, identifier_token
+from gateway.fhir.search.index import SearchItem
+from gateway.fhir.search.parameters import TABLE_EDITION, parameters_of
+from gateway.fhir.search.ranges import zone_edition
+from gateway.index import erased_names
+from gateway.index.inventory import Inventory
+from gateway.index.record_index_view import View
+from gateway.index.search.index import Index, IndexedRecord, PastVersion
+from gateway.index.search.search import SEARCH_S_MAX
+from gateway.index.visibility import Visibility
+from gateway.keys.keyring import Keyring
+from gateway.keys.vault import Vault
+from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
+from gateway.records.permissions import Permissions, Requester
+from gateway.records.permitted_periods import GroupKey
+from gateway.records.reading import Opened
+from ledger import queries
+from ledger.access.decision import author_of
+from ledger.access.task_queries import aliases_of
+from ledger.identity.persons import same_person
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.schema.person import MOVED
+from ledger.schema.record import RECORD, RecordEntry
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+from node.containment import failing, in_short
+
+BATCH_RECORDS_MAX: Final = 128
+"""Maximum number of records decrypted and indexed per batch."""
+BATCH_BYTES: Final = 1 << 20
+"""The maximum number of bytes of record content that are indexed at once. Parsed JSON can take 50
+times as much memory."""
+HISTORY_VERSIONS_MAX: Final = 100
+"""Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
+CURSOR: Final = "catalogue"
+_TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
+_LOG: Final = logging.getLogger("medlock.gateway")
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class IndexItem:
+    """A decrypted record version to index. `resource` is None if the content is not FHIR, which the
+    index remembers to avoid decrypting it again."""
+
+    record: bytes
+    version: int
+    category: bytes
+    author: bytes
+    updated_ms: int
+    resource: dict[str, Value] | None
+
+
+def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
+    """Returns the `IndexItem` for a record version, given its decrypted `content`."""
+    assert entry.content is not None, "a decrypted record version must have content"
+    return IndexItem(
+        record,
+        entry.version,
+        entry.content.category,
+        author_of(record, entry),
+        entry.timestamp_ms,
+        _resource(content),
+    )
+
+
+def _resource(content: bytes) -> dict[str, Value] | None:
+    try:
+        resource = parse(content)
+    except InvalidMessage:
+        return None
+    if not isinstance(resource, dict):
+        return None
+    name = resource.get("resourceType")
+    # Another member's software may have sealed a record that poses as one of the ledger's.
+    is_record = isinstance(name, str) and _TYPE.fullmatch(name) and not is_ledgers(resource)
+    return with_origin(resource) if is_record else None
+
+
+class RecordIndex:
+    """The gateway's searchable index of records. Its synchronous methods are blocking, and can
+    raise `DatabaseProblem`."""
+
+    def __init__(
+        self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
+    ) -> None:
+        self._time_zone = time_zone
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._vault = vault
+        self._keyring = keyring
+        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+        self._database = vault.database
+        self._index = Index(self._database, submitter.owner)
+        self._database.declare(erased_names.SCHEMA)
+        self._is_prepared = False
+        self.visibility = Visibility(
+            self._database,
+            submitter,
+            self._index.regroup,
+            self._withdraw_replaced,
+            self._index.relink,
+        )
+        self.inventory = Inventory(self._backend, self.known)
+        self._being_written: set[bytes] = set()
+        self._written = asyncio.Condition()
+        self.conditional = Turns()
+        """The lock that makes FHIR conditional creates run one at a time, to prevent duplicates."""
+        self.names = Claims()
+        """The locks on the client-assigned ids that are being created."""
+
+    def _prepare(self) -> None:
+        """Clears the index if it was built with different indexing rules or another time zone."""
+        if self._is_prepared:
+            return
+        edition = f"{TABLE_EDITION} {zone_edition(self._time_zone)}"
+        with self._database.writing() as rows:
+            if self._index.edition(rows) != edition:
+                self._index.clear(rows, edition)
+                cursors.rewind(rows, CURSOR)
+                cursors.rewind(rows, FIRST_LIVE)
+        self._is_prepared = True
+
+    @contextmanager
+    def _reading(self) -> Iterator[Rows]:
+        self._prepare()
+        with self._database.reading() as rows:
+            yield rows
+
+    @contextmanager
+    def _writing(self) -> Iterator[Rows]:
+        self._prepare()
+        with self._database.writing() as rows:
+            yield rows
+
+    def cursor(self, name: str) -> int:
+        with self._reading() as rows:
+            return cursors.height(rows, name)
+
+    def advance(self, name: str, height: int) -> None:
+        with self._writing() as rows:
+            cursors.advance(rows, name, height)
+
+    def __len__(self) -> int:
+        with self._reading() as rows:
+            return self._index.count(rows)
+
+    # Queries.
+
+    @contextmanager
+    def view(
+        self, requester: Requester, only: Collection[GroupKey] | None = None
+    ) -> Iterator[View]:
+        """Yields the view of the index that `requester` has at the current tip. `only` limits
+        patients' records to those (owner, category, author) groups. Raises `Busy` if the gateway is
+        still applying earlier consent changes."""
+        self._prepare()
+        tip_ms = self._submitter.tip_ms()
+        with (
+            self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
+            self._backend.store.snapshot() as snapshot,
+        ):
+            state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
+            permissions = Permissions(state, requester, self._submitter.member, at_ms)
+            yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
+
+    def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
+        """Maps each of `records` that is indexed to its type and version. Checks no permissions."""
+        with self._reading() as rows:
+            return self._index.known(rows, records)
+
+    def type_of(self, record: bytes) -> str | None:
+        """Returns the resource type of an indexed record, without checking permissions."""
+        known = self.known([record]).get(record)
+        return known.type if known is not None and known.type else None
+
+    def with_suffix(self, suffixes: Sequence[bytes]) -> list[bytes]:
+        """Returns the indexed record IDs that end with one of `suffixes`, which are hashes of
+        client-assigned ids. Does not check permissions."""
+        with self._reading() as rows:
+            return self._index.with_suffix(rows, suffixes)
+
+    def own_patients(self) -> list[bytes]:
+        """Returns the IDs of this organization's Patient records, without checking permissions."""
+        with self._reading() as rows:
+            return self._index.own_patients(rows)
+
+    def erased_among(self, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
+        """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps
+        each one found to True if all of the patient's data was erased, and otherwise to False."""
+        with self._reading() as rows:
+            return erased_names.among(rows, suffixes)
+
+    def own_with_identifier(
+        self, resource_type: str, system: str, value: str, owner: bytes
+    ) -> list[bytes]:
+        """Returns this organization's records of `owner` (of anyone if it is empty) whose
+        identifier has this `system` and `value`. Does not check permissions. Raises
+        `InvalidMessage` if the identifier cannot be indexed."""
+        identifier = identifier_token(resource_type, system, value)
+        if identifier is None:
+            raise InvalidMessage("hl7v2.too_large", "identifier", "an identifier is too long")
+        with self._reading() as rows:
+            return self._index.with_identifier(rows, resource_type, identifier, owner)
+
+    async def open_own(
+        self, versions: Sequence[tuple[bytes, int | None]]
+    ) -> list[Opened | ReadError]:
+        """Decrypts this organization's own records, given as (record ID, version number or None for
+        the latest). The reads are neither authorized nor logged, so the content must not be
+        disclosed to anyone. Raises `Busy` or `Unavailable` if this node lacks a key or content."""
+        state, key_of = self._backend.store.state, cache(self._key)
+
+        def entry_of(record: bytes, version: int | None) -> RecordEntry:
+            last = queries.record(state, record)
+            entry = last if version is None else queries.record_version(state, record, version)
+            assert entry is not None, "the record version must exist"
+            assert entry.organization == self._submitter.member, "only the author reads unlogged"
+            return entry
+
+        def opened(record: bytes, entry: RecordEntry) -> Opened | ReadError:
+            if entry.retracted:
+                return Retracted()
+            if (key := key_of(name_of(record, entry))) is None:
+                return Unreadable("record.no_key")
+            try:
+                parts = self._contents.open(Sealed(record, entry, key))
+            except Unavailable:
+                raise
+            except ReadError as error:
+                return error
+            return Opened(record, entry, key.name, *parts, None, None)
+
+        if not versions:
+            return []
+        found = await self._backend.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
+        hashes = ciphertexts(entry for _, entry in found)
+        await self._backend.obtain(hashes, required=False)
+        with self._backend.reading(hashes):
+            return await self._backend.in_thread(lambda: [opened(*each) for each in found])
+
+    def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
+        """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
+        Does not check permissions."""
+        with self._reading() as rows:
+            return {
+                record: self._index.entry(rows, known.id)
+                for record, known in self._index.known(rows, records).items()
+                if known.searchable and known.type == resource_type
+            }
+
+    def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
+        """Returns the index entries of one resource type that this organization wrote about
+        `patients`, without checking permissions."""
+        own = self._submitter.owner
+        with self._reading() as rows:
+            return [
+                entry
+                for each in patients
+                for entry in self._index.entries(rows, each, resource_type, own)
+            ]
+
+    # Updates.
+
+    def add(
+        self, items: Sequence[IndexItem], outdated: Sequence[bytes] = (), height: int = 0
+    ) -> None:
+        """Indexes the decrypted record versions `items`, unless they have since been replaced or
+        erased. For the record IDs in `outdated`, hides replaced versions from searches. If `height`
+        is given, it is saved as the last indexed block in the same database transaction."""
+        if not items and not outdated:
+            return
+        with self._backend.store.snapshot() as snapshot:
+            state, extractor = DecodedState(snapshot), Extractor(self._time_zone)
+            authors = {each.author for each in items}
+            members = {each: queries.organization_of_owner(state, each) for each in authors}
+            extracted = [
+                (each, _listing(state, each, members[each.author], extractor)) for each in items
+            ]
+        # Read the state inside the transaction, so that any erasure not seen here runs afterward.
+        with self._writing() as rows, self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            current = [each for each in extracted if _is_current(state, each[0])]
+            listings = [listing for _, listing in current]
+            groups = self.visibility.groups(rows, {each.group for each in listings})
+            self._index.add(rows, listings, groups)
+            for item, listing in current:
+                self._store_person(item)
+                if listing.entry is not None and listing.entry.type == "Patient":
+                    owner = owner_of(item.record)
+                    self._index.relink(
+                        rows, owner, same_person(state, owner), aliases_of(state, owner)
+                    )
+                if item.version > 1:
+                    earlier = _history(state, item.record, item.category, item.version - 1)
+                    self._index.set_history(rows, item.record, earlier)
+            self._withdraw_outdated(rows, outdated)
+            if height:
+                cursors.advance(rows, CURSOR, height)
+
+    def _store_person(self, item: IndexItem) -> None:
+        person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
+        if person is not None or item.version > 1:
+            self._vault.store_person(
+                item.record, item.version, item.category, item.author, person, item.updated_ms
+            )
+
+    def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Hides the outdated versions of `records` from searches, in the database transaction
+        `rows`. Skips records that are about to be reindexed, because they would briefly vanish."""
+
+        def is_being_updated(record: bytes) -> bool:
+            if record not in self._being_written:
+                return False
+            entry = queries.record(self._backend.store.state, record)
+            known = self._index.known(rows, [record]).get(record)
+            content = None if entry is None else entry.content
+            return content is not None and known is not None and content.category == known.category
+
+        self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
+
+    def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Hides the replaced versions of `records` from searches, in the database transaction
+        `rows`, even if the gateway cannot read the new versions."""
+        indexed = self._index.known(rows, records)
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            for record in records:
+                entry, known = queries.record(state, record), indexed.pop(record, None)
+                if entry is not None and entry.retracted:
+                    self._vault.forget(owner_of(record), None, record)
+                if entry is None or known is None or entry.version <= known.version:
+                    continue
+                self._index.withdraw(rows, known)
+                last = entry.version if entry.retracted else 0
+                self._index.set_history(rows, record, _history(state, record, known.category, last))
+
+    def forget(
+        self, owner: bytes, category: bytes | None = None, record: bytes | None = None
+    ) -> None:
+        """Deletes the index and vault rows of `record`. If that is None, deletes those of
+        `category` or, if that is None too, all rows of `owner`."""
+        with self._writing() as rows:
+            with self._backend.store.snapshot() as state:
+                keys = state.scan(RECORD.prefix + (record or owner))
+                self._note_erased(DecodedState(state), (key[-RECORD_BYTES:] for key, _ in keys))
+            if record is not None:
+                self._index.remove(rows, [record])
+            else:
+                self._index.remove_owner(rows, owner, category)
+            self.visibility.forget(rows, owner, category, record)
+            self._vault.forget(owner, category, record)
+        self.inventory.forget(owner)
+
+    def _note_erased(self, state: DecodedState, records: Iterable[bytes]) -> None:
+        """Remembers the client-assigned ids of this organization's erased records among `records`,
+        so that no import brings them back."""
+        erased = [
+            each
+            for each in records
+            if erased_names.is_erased_record(state, each)
+            and (entry := queries.record(state, each)) is not None
+            and entry.organization == self._submitter.member
+        ]
+        if erased:
+            with self._writing() as rows:
+                erased_names.remember(rows, state, erased)
+
+    @asynccontextmanager
+    async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
+        """Marks `records` as being written, so that background indexing waits for the writer, which
+        has the plaintext and indexes them itself."""
+        fresh = set(records) - self._being_written
+        self._being_written |= fresh
+        try:
+            yield
+        finally:
+            self._being_written -= fresh
+            async with self._written:
+                self._written.notify_all()
+
+    async def index(
+        self, records: Sequence[bytes], height: int = 0, *, force: bool = False
+    ) -> None:
+        """Indexes those of `records` that this organization wrote or that no patient owns, and
+        hides outdated versions from searches. `force` also reindexes unchanged records. A nonzero
+        `height` is saved as the height of the last indexed block.
+
+        Raises `Busy` if this node has not downloaded a record's content or key yet.
+        """
+        async with self._written:
+            await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
+        for start in range(0, len(records), BATCH_RECORDS_MAX):
+            part = records[start : start + BATCH_RECORDS_MAX]
+            wanted, outdated = await self._backend.in_thread(
+                partial(self._select, part, force=force)
+            )
+            if wanted or outdated:
+                hashes = ciphertexts(entry for _, entry in wanted)
+                await self._backend.obtain(hashes, required=False)
+                with self._backend.reading(hashes):
+                    await self._backend.in_thread(
+                        partial(self._open_and_add, wanted, outdated, height)
+                    )
+
+    async def rebuild(self) -> int:
+        """Reindexes the records that this organization wrote and those that no patient owns.
+        Returns the number of records in the index. Searches keep working. Failures are logged and
+        skipped."""
+        after = b""
+        while page := await self._backend.in_thread(partial(self._records, after)):
+            after = page[-1]
+            for _, error in await failing(partial(self.index, force=True), page, passing=(Busy,)):
+                _LOG.error("cannot index a record: %s", in_short(error))
+        return await self._backend.in_thread(self.__len__)
+
+    def _records(self, after: bytes) -> list[bytes]:
+        start = RECORD.key(after) if after else b""
+        with self._backend.store.snapshot() as state:
+            found = islice(state.scan(RECORD.prefix, start), BATCH_RECORDS_MAX)
+            return [key.removeprefix(RECORD.prefix) for key, _ in found]
+
+    def _key(self, name: CategoryName) -> CategoryKey | None:
+        is_fetched = self._keyring.is_fetched(name)
+        try:
+            key = self._keyring.search(name)
+        except Tampered as error:
+            _LOG.warning("cannot index records: %s", error.code)
+            return None
+        if key is None and not is_fetched:
+            raise Busy("attachment.missing", "this node has not downloaded a sealed key yet")
+        return key
+
+    def _open_and_add(
+        self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
+    ) -> None:
+        items: list[IndexItem] = []
+        size, key_of = 0, cache(self._key)
+        for record, entry in records:
+            if size >= BATCH_BYTES:
+                self.add(items)
+                items, size = [], 0
+            key = key_of(name_of(record, entry))
+            if key is None:
+                continue
+            try:
+                content, _ = self._contents.open(Sealed(record, entry, key))
+            except Unavailable as unavailable:
+                raise Busy(unavailable.code, unavailable.cause) from None
+            except ReadError as error:
+                _LOG.info("cannot index a record: %s", error.code)
+                continue
+            items.append(index_item(record, entry, content))
+            size += len(content)
+        self.add(items, outdated, height)
+
+    def _select(
+        self, records: Sequence[bytes], *, force: bool
+    ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
+        """Returns two lists: the `records` to decrypt and index, and those that may have an
+        outdated version in the index. Up-to-date records are skipped unless `force` is set."""
+        wanted, outdated, indexed = [], [], self.known(records)
+        with self._backend.store.snapshot() as snapshot:
+            state = decoded(snapshot)
+            self._note_erased(state, (each for each in records if each not in indexed))
+            for record in dict.fromkeys(records):
+                entry, known = queries.record(state, record), indexed.get(record)
+                if entry is None or (known and known.version == entry.version and not force):
+                    continue
+                is_ours = self._is_ours(state, record, entry)
+                if known.searchable if known else is_ours and entry.retracted:
+                    outdated.append(record)
+                if is_ours and not entry.retracted:
+                    wanted.append((record, entry))
+        return wanted, outdated
+
+    def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
+        """Returns whether this organization wrote `record`, or it does not belong to a patient."""
+        if entry.organization == self._submitter.member:
+            return True
+        return queries.organization_of_owner(state, owner_of(record)) is not None
+
+
+def _is_current(state: DecodedState, item: IndexItem) -> bool:
+    """Returns False if `item` was replaced or erased after decryption and must not be indexed."""
+    entry = queries.record(state, item.record)
+    return (
+        entry is not None
+        and entry.version == item.version
+        and not is_erased(scope_of(state, owner_of(item.record)), item.category)
+        and not is_record_erased(state, item.record)
+    )
+
+
+def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
+    """Returns `entry` without subject references to patients other than `owner`. Otherwise, an
+    author could make a record appear in another patient's lists without their consent."""
+
+    def is_another(resource_type: str, name: str) -> bool:
+        if resource_type not in {"", "Patient"} or name.startswith(owner.hex()):
+            return False
+        named = to_record(name) or to_pseudonym(name)
+        if named is None:
+            return False
+        patient = named[:OWNER_BYTES]
+        # An ID chosen by an author may only look like a pseudonym, so check that it exists.
+        is_known = queries.principal(state, patient) is not None
+        return is_known and patient not in same_person(state, owner)
+
+    references, parameters = dict(entry.references), parameters_of(entry.type)
+    for name, found in entry.references.items():
+        if name in parameters and parameters[name].compartment:
+            references[name] = tuple(each for each in found if not is_another(*each))
+    return replace(entry, references=references)
+
+
+def _listing(
+    state: DecodedState, item: IndexItem, member: str | None, extractor: Extractor
+) -> SearchItem:
+    """Returns what the index stores about `item`. `member` is its author, if an organization."""
+    owner, entry = owner_of(item.record), None
+    public = owner == item.author and member is not None
+    # Every member can read organizations' own records unlogged, so index no patient data there.
+    if item.resource and (not public or item.resource["resourceType"] in SHAREABLE_TYPES):
+        resource = with_meta(item.resource, source=source_of(member, item.author))
+        if resource["resourceType"] == "Patient" and item.author == owner:
+            # A patient could claim another person's number, and take over the searches by it.
+            resource = {name: each for name, each in resource.items() if name != "identifier"}
+        entry = _without_other_subjects(state, extractor.entry(resource), owner)
+    move = MOVED.get(state, item.record)
+    moved = move is not None and move.moved_ms == item.updated_ms
+    version = item.record, item.version, item.category, item.author, item.updated_ms
+    return SearchItem(*version, entry, public=public, moved=moved)
+
+
+def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
+    """Returns a record's latest versions up to number `last`, newest first. Leaves out those from
+    before it moved into `category`, which a reader of that category may not be permitted to see."""
+    count = min(last, HISTORY_VERSIONS_MAX)
+    versions: list[PastVersion] = []
+    for each in reversed(queries.record_versions(state, record, count, last - count)):
+        if each.content is not None and each.content.category != category:
+            break
+        versions.append(PastVersion(each.version, each.timestamp_ms, each.retracted))
+    return [] if all(each.deleted for each in versions) else versions

@@ -1,0 +1,138 @@
+"""A view of the record index, restricted to what one requester may see."""
+
+from collections.abc import Collection, Sequence
+from copy import copy
+from functools import cached_property, partial
+
+from gateway.database import Rows
+from gateway.fhir.search.index import History, Position, SearchResult
+from gateway.fhir.search.query import Query
+from gateway.index.search.index import Index
+from gateway.index.search.search import Compartment, Search
+from gateway.index.search.statements import ReaderFilter, exists, one_of
+from gateway.index.visibility import RowFilter, group_numbers
+from gateway.records.permissions import Permissions
+from gateway.records.permitted_periods import GroupKey
+from ledger import queries
+from ledger.access.decision import author_of
+from ledger.access.task_queries import aliases_of
+from ledger.identity.persons import same_person
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.state import DecodedState
+
+
+class View:
+    """Searches a snapshot of the record index with one requester's permissions. Use it from one
+    thread. Methods raise `TooCostly` after the search time limit.
+
+    If `only` lists (owner, category, author) tuples, patients' records must match one of them.
+    Records that organizations own are not affected.
+    """
+
+    def __init__(
+        self,
+        index: Index,
+        rows: Rows,
+        row_filter: RowFilter,
+        state: DecodedState,
+        permissions: Permissions,
+        tip_ms: int,
+        only: Collection[GroupKey] | None = None,
+    ) -> None:
+        self.author: bytes | None = None
+        self.with_public = False
+        self.permissions = permissions
+        self.state = state
+        self.row_filter = row_filter
+        self._tip_ms = tip_ms
+        self._index = index
+        self._rows = rows
+        self._only = permissions.searchable(only)
+
+    def written_by(self, author: bytes | None, *, with_public: bool = False) -> "View":
+        """Returns a copy of this view that finds only the records that `author` wrote (None:
+        anyone). With `with_public`, it also finds the records that belong to organizations, not
+        patients."""
+        view = copy(self)
+        view.author, view.with_public = author, with_public
+        return view
+
+    def find(self, query: Query, position: Position | None = None) -> SearchResult:
+        """Runs the FHIR search `query` on visible records. Returns the page at `position`."""
+        return self._search().find(query, position)
+
+    def history(
+        self,
+        types: Collection[str],
+        since_ms: int | None,
+        count: int,
+        position: Position | None = None,
+    ) -> History:
+        """Returns up to `count` visible versions of resources of `types`, newest first, for FHIR's
+        `_history`. `since_ms` leaves out the versions written before that time. `position` says
+        where the previous page ended."""
+        return self._search().history(types, since_ms, count, position)
+
+    def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
+        """Returns up to `limit` owners of the visible records that match `query`. Records that
+        patients wrote about themselves count only if `reported` is true."""
+        return self._search().owners(query, limit, reported=reported)
+
+    def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
+        """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`."""
+        found = self._rows.all(
+            "SELECT r.record FROM terms t JOIN resource r ON r.id = t.id"  # noqa: S608
+            f" WHERE t.key = ? AND r.author = ? AND {self._condition('t')} LIMIT ?",
+            (self._index.keys.target(fhir_id), author, limit),
+        )
+        return [record for (record,) in found]
+
+    def everything(
+        self, owner: bytes, since_ms: int | None, types: Sequence[str]
+    ) -> tuple[bytes, ...]:
+        """Returns the IDs of the patient `owner`'s visible records for FHIR's `$everything`: those
+        updated since `since_ms` whose resource type is in `types` (any, if it is empty)."""
+        return self.compartment(Compartment((owner,), since_ms, types), 1 << 61).matches
+
+    def compartment(
+        self, wanted: Compartment, count: int, position: Position | None = None
+    ) -> SearchResult:
+        """Returns up to `count` visible records about one person (a FHIR compartment), after the
+        page that ended at `position`. `wanted` has their pseudonyms and the search filters."""
+        return self._search().compartment(wanted, count, position)
+
+    def visible_type(self, record: bytes) -> str | None:
+        """Returns a record's type, or None unless its current version is indexed and visible."""
+        entry = queries.record(self.state, record)
+        known = self._index.known(self._rows, [record]).get(record)
+        if entry is None or known is None or not known.searchable or known.version != entry.version:
+            return None
+        group = GroupKey(owner_of(record), known.category, author_of(record, entry))
+        if self._only is not None and group not in self._only and not self._is_public(group):
+            return None
+        return known.type if self.permissions.sees(*group, record) else None
+
+    def _is_public(self, group: GroupKey) -> bool:
+        return queries.organization_of_owner(self.state, group.owner) is not None
+
+    def _search(self) -> Search:
+        persons = partial(same_person, self.state)
+        aliases = partial(aliases_of, self.state)
+        visible = ReaderFilter(self._condition, persons, self.author, self.with_public, aliases)
+        return Search(self._index, self._rows, visible, self._tip_ms)
+
+    def _condition(self, table: str) -> str:
+        permitted = self.row_filter.condition(table)
+        if self._only is None:
+            return permitted
+        own = exists("resource own", f"own.id = {table}.id AND (own.public = 1 OR {self._listed})")
+        return f"({permitted}) AND {own}"
+
+    @cached_property
+    def _listed(self) -> str:
+        """Returns an SQL condition that limits a search to the (owner, category, author) tuples
+        that this view was created with. The query must give the searched table the alias `own`."""
+        numbers = one_of("og.id + 0", group_numbers(self._rows, self._only or ()))
+        same = "og.category = own.category AND og.author = own.author"
+        owner = f"og.owner = substr(own.record, 1, {OWNER_BYTES})"
+        return exists("grp og", f"{owner} AND {same} AND {numbers}")

@@ -1,0 +1,288 @@
+"""Writes the search index, and looks up individual records without checking permissions.
+
+The index has each record's current version. Methods run in the caller's database transaction.
+"""
+
+import zlib
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
+from typing import Final, NamedTuple
+
+from gateway.database import Database, Rows
+from gateway.fhir.search.entry import ENTRY, Entry, Token, decode_trusted
+from gateway.fhir.search.index import Group, SearchItem
+from gateway.index.search.stamps import next_stamp, stamp_row
+from gateway.index.search.tables import (
+    DETAILS,
+    LISTS,
+    SCHEMA,
+    SUFFIX,
+    TIME_SHIFT,
+    Hash,
+    Keys,
+    Origin,
+    RowBuilder,
+    Values,
+    has,
+    records_of,
+)
+from ledger.ids import owner_of
+
+TABLES: Final = ("resource", "history", "stamped_group", *LISTS, *DETAILS)
+_RECORDS_PER_STATEMENT: Final = 500
+_PLACE: Final = (1 << TIME_SHIFT) - 1
+_SEALED: Final = b"index entry"
+
+
+class IndexedRecord(NamedTuple):
+    """A record in the search index. If it is not a FHIR resource, `type` is `""`. `searchable` is
+    false if it is not FHIR, or if the indexed version has since been deleted or replaced."""
+
+    id: int
+    version: int
+    type: str
+    category: bytes
+    searchable: bool
+
+
+class PastVersion(NamedTuple):
+    """A superseded version of a record, or its deletion."""
+
+    version: int
+    updated_ms: int
+    deleted: bool
+
+
+class Index:
+    """The FHIR search index of one organization. It stores codes and references as keyed hashes,
+    which are computed by the function `keyed` or, by default, with the key of `database`."""
+
+    def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
+        database.declare(SCHEMA)
+        self.database = database
+        self._organization = organization
+        self._keyed = keyed or database.keys.number
+        self.keys = Keys(self._keyed)
+
+    def count(self, rows: Rows) -> int:
+        """Counts the searchable records with a full table scan."""
+        return int(rows.value("SELECT count(has) FROM resource"))
+
+    def known(self, rows: Rows, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
+        """Returns the `IndexedRecord` for each of `records` that is in the index, by record id."""
+        found = {}
+        for start in range(0, len(records), _RECORDS_PER_STATEMENT):
+            part = records[start : start + _RECORDS_PER_STATEMENT]
+            for record, number, version, resource_type, category, digits in rows.all(
+                "SELECT record, id, version, type, category, has FROM resource"
+                f" WHERE record IN ({_marks(part)})",
+                part,
+            ):
+                found[record] = IndexedRecord(
+                    number, version, resource_type, category, digits is not None
+                )
+        return found
+
+    def with_suffix(self, rows: Rows, suffixes: Sequence[bytes]) -> list[bytes]:
+        """Returns the ids of this organization's records, even deleted ones, that end in one of
+        `suffixes`. A suffix is the keyed hash of a client-assigned id."""
+        select = (
+            f"SELECT record FROM resource WHERE {SUFFIX} IN ({_marks(suffixes)}) AND author = ?"
+        )
+        return [record for (record,) in rows.all(select, (*suffixes, self._organization))]
+
+    def with_identifier(
+        self, rows: Rows, resource_type: str, identifier: Token, owner: bytes
+    ) -> list[bytes]:
+        """Returns this organization's records with this type and identifier. A nonempty `owner`
+        limits them to that owner."""
+        system, value = identifier
+        term = (self.keys.value(resource_type, "identifier", value), self.keys.word(system))
+        found = rows.all(
+            "SELECT r.record FROM terms t CROSS JOIN resource r WHERE t.key = ? AND t.system = ?"
+            " AND r.id = t.id AND r.author = ? AND r.record BETWEEN ? AND ?",
+            (*term, self._organization, *records_of(owner)),
+        )
+        return sorted(record for (record,) in found)
+
+    def own_patients(self, rows: Rows) -> list[bytes]:
+        """Returns the ids of the undeleted Patient records that this organization wrote."""
+        select = "SELECT record FROM resource WHERE type = ? AND author = ? AND has IS NOT NULL"
+        return [record for (record,) in rows.all(select, ("Patient", self._organization))]
+
+    def entry(self, rows: Rows, number: int) -> Entry:
+        """Returns the search values of the searchable resource with the row id `number`."""
+        return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))
+
+    def entries(self, rows: Rows, patient: bytes, resource_type: str, author: bytes) -> list[Entry]:
+        """Returns the search values of each of a patient's resources of one type and author."""
+        found = rows.all(
+            "SELECT id FROM resource WHERE record BETWEEN ? AND ? AND type = ? AND author = ?"
+            " AND has IS NOT NULL",
+            (*records_of(patient), resource_type, author),
+        )
+        return [self.entry(rows, number) for (number,) in found]
+
+    def unpack(self, stored: bytes) -> Entry:
+        """Decodes a resource's search values from the form in which the index stores them."""
+        if self.database.engine == "postgresql":
+            stored = self.database.keys.open(stored, _SEALED)
+        return decode_trusted(zlib.decompress(stored))
+
+    def _pack(self, entry: bytes) -> bytes:
+        # Without compression, the whole index would be over a quarter larger.
+        # Entries are small, so initializing zlib's default tables would take most of the time.
+        packer = zlib.compressobj(1, wbits=11, memLevel=3)
+        packed = packer.compress(entry) + packer.flush()
+        # SQLite already encrypts whole pages.
+        is_clear = self.database.engine == "postgresql"
+        return self.database.keys.seal(packed, _SEALED) if is_clear else packed
+
+    def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
+        """Indexes the record versions in `listings`, replacing older ones. `groups` maps each
+        record's (owner, category, author) to its permission group."""
+        latest, stamp = {each.record: each for each in listings}, next_stamp(rows)
+        for known in self.known(rows, list(latest)).values():
+            self._delete(rows, known)
+        builder = RowBuilder(self._keyed)
+        new: defaultdict[str, list[Values]] = defaultdict(list)
+        for number, listing in self._numbered(rows, latest.values()).items():
+            group, resource_type, digits = groups[listing.group], "", None
+            if (entry := listing.entry) is not None:
+                resource_type, digits = entry.type, has(entry)
+                new["entries"].append((number, self._pack(ENTRY.encode(entry))))
+                owner = owner_of(listing.record)
+                origin = Origin(owner, listing.author, self._organization, listing.public)
+                for table, found in builder.rows(listing.record, listing.id, entry, origin).items():
+                    if not found:
+                        continue
+                    last = (group,) if table in LISTS else ()
+                    new[table] += [(number, *each, *last) for each in found]
+            what = (listing.record, listing.id, resource_type)
+            whose = (listing.category, listing.author, int(listing.public))
+            when = (int(listing.moved), stamp)
+            new["resource"].append((number, *what, *whose, listing.version, digits, group, *when))
+        for table, values in new.items():
+            _insert(rows, table, values)
+
+    def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
+        """Assigns an unused row id to each item in `listings`, and returns {row id: item}."""
+        numbered: dict[int, SearchItem] = {}
+        wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
+        while wanted:
+            part, wanted = wanted[:_RECORDS_PER_STATEMENT], wanted[_RECORDS_PER_STATEMENT:]
+            select = f"SELECT id FROM resource WHERE id IN ({_marks(part)})"
+            taken = {number for (number,) in rows.all(select, [number for number, _ in part])}
+            for number, listing in part:
+                if number in taken or number in numbered:
+                    wanted.append((number & ~_PLACE | (number + 1) & _PLACE, listing))
+                else:
+                    numbered[number] = listing
+        return dict(sorted(numbered.items()))
+
+    def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
+        """Removes an indexed record (`known`) from search results. Its row in the `resource` table
+        stays, to show that it was indexed."""
+        if not known.searchable:
+            return
+        rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
+        for table in (*LISTS[1:], *DETAILS):
+            rows.run(f"DELETE FROM {table} WHERE id = ?", (known.id,))
+        rows.run("UPDATE resource SET has = NULL WHERE id = ?", (known.id,))
+
+    def _delete(self, rows: Rows, known: IndexedRecord) -> None:
+        self.withdraw(rows, known)
+        rows.run("DELETE FROM resource WHERE id = ?", (known.id,))
+
+    def _terms(self, rows: Rows, number: int) -> list[Values]:
+        return [(key, number) for key, _ in RowBuilder(self._keyed).terms(self.entry(rows, number))]
+
+    def set_history(self, rows: Rows, record: bytes, versions: Iterable[PastVersion]) -> None:
+        """Replaces the list of past versions that is stored for an indexed record."""
+        resource_type = self.known(rows, [record])[record].type
+        rows.run("DELETE FROM history WHERE record = ?", (record,))
+        rows.many(
+            "INSERT INTO history VALUES (?, ?, ?, ?, ?)",
+            [
+                (record, version, resource_type, self.keys.place(record, at_ms), int(deleted))
+                for version, at_ms, deleted in versions
+            ],
+        )
+
+    def remove(self, rows: Rows, records: Sequence[bytes]) -> None:
+        """Deletes all search index rows of `records`, ignoring those that are not indexed."""
+        for record, known in self.known(rows, records).items():
+            self._delete(rows, known)
+            rows.run("DELETE FROM history WHERE record = ?", (record,))
+
+    def remove_owner(self, rows: Rows, owner: bytes, category: bytes | None = None) -> None:
+        """Deletes all search index rows of an owner's records, optionally in one category only."""
+        found = rows.all(
+            "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
+        )
+        self.remove(rows, [record for record, its in found if category in {None, its}])
+        delete = "DELETE FROM stamped_group WHERE low = ? AND category = COALESCE(?, category)"
+        rows.run(delete, (owner, category))
+
+    def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
+        """Moves the records of one owner, category and author to the permission group `grp`."""
+        found = rows.all(
+            "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
+            " AND author = ? AND grp <> ?",
+            (*records_of(owner), category, author, grp),
+        )
+        for number, digits in found:
+            if digits is not None:
+                terms = [(grp, *each) for each in self._terms(rows, number)]
+                rows.many("UPDATE terms SET grp = ? WHERE key = ? AND id = ?", terms)
+        for table in ("resource", *LISTS[1:]):
+            rows.many(
+                f"UPDATE {table} SET grp = ? WHERE id = ?", [(grp, each[0]) for each in found]
+            )
+
+    def relink(
+        self, rows: Rows, owner: bytes, persons: Sequence[bytes], aliases: Iterable[bytes]
+    ) -> None:
+        """Makes references to a person's other pseudonyms (`persons`) and former Patient ids
+        (`aliases`) lead to the Patient resources of the pseudonym `owner`. Chained searches, `_has`
+        and includes then work across merges and joins."""
+        others = [self.keys.compartment(each) for each in persons if each != owner]
+        others += [self.keys.literal("Patient", each.hex()) for each in aliases if each != owner]
+        select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"
+        for number, grp in rows.all(select, (self.keys.compartment(owner),)):
+            merged = "FROM names WHERE id = ? AND merged = 1"
+            if {key for (key,) in rows.all(f"SELECT key {merged}", (number,))} != set(others):
+                rows.run(f"DELETE {merged}", (number,))
+                _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
+                stamp_row(rows, number)
+
+    def edition(self, rows: Rows) -> str | None:
+        """Returns the version of the indexing rules that built this index, or None if unset."""
+        edition: str | None = rows.value("SELECT edition FROM index_edition")
+        return edition
+
+    def clear(self, rows: Rows, edition: str) -> None:
+        """Empties the index and stores `edition`, the version of the rules that will refill it."""
+        # Deleting millions of rows could exceed the time limit of a PostgreSQL statement.
+        empty = "TRUNCATE" if self.database.engine == "postgresql" else "DELETE FROM"
+        for table in (*TABLES, "index_edition"):
+            if rows.one(f"SELECT 1 FROM {table} LIMIT 1") is not None:
+                rows.run(f"{empty} {table}")
+        rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
+
+
+def _insert(rows: Rows, table: str, values: Sequence[Values]) -> None:
+    """Inserts rows in batches, because the thread waits for the GIL after each statement. Batch
+    sizes are powers of two, so that few distinct statements need preparing."""
+    start = 0
+    while left := len(values) - start:
+        count = min(1 << left.bit_length() - 1, 256)
+        marks = ", ".join([f"({_marks(values[0])})"] * count)
+        arguments = list(chain.from_iterable(values[start : start + count]))
+        rows.run(f"INSERT INTO {table} VALUES {marks}", arguments)
+        start += count
+
+
+def _marks(values: Sequence[object]) -> str:
+    return ", ".join("?" * len(values))

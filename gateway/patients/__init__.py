@@ -1,0 +1,1 @@
+"""Recognizes the organization's patients, repairs their identities and notifies them."""

@@ -1,0 +1,313 @@
+"""Matches Patient resources to the hospital's known patients.
+
+Matching uses the demographics in the current versions of this organization's Patient records. The
+record index refreshes those demographics after every update, deletion or erasure, however it was
+submitted. The ledger determines which pseudonyms belong to the same person.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager
+from itertools import combinations
+from typing import Final, NamedTuple
+
+from gateway.core.turns import Claims
+from gateway.fhir.demographics import (
+    DETAILS,
+    Demographics,
+    changes,
+    contradictions,
+    identity_conflicts,
+    issued_by,
+    losses,
+    says_less,
+)
+from gateway.keys.vault import Correction, PatientEntry, Vault
+from ledger.identity.persons import are_separated, join_of, same_person, survivor
+from ledger.ids import owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.state import DecodedState, decoded
+from node.backend import Backend, Busy
+
+CONTRADICTED: Final = "patient.another_person"
+
+
+class AnotherPerson(Exception):  # noqa: N818 - what it is
+    """Raised if a write would put two different people under one pseudonym. `elements` are the
+    Patient fields in which they differ."""
+
+    def __init__(self, elements: Sequence[str]) -> None:
+        super().__init__(CONTRADICTED)
+        self.elements = tuple(elements)
+
+
+class Duplicate(NamedTuple):
+    """Two pseudonyms that may be the same person. They share an identifier if `number` is true, or
+    else family name, birth date and sex. `differs` lists conflicting Patient fields."""
+
+    patient: bytes
+    other: bytes
+    number: bool
+    differs: tuple[str, ...]
+
+
+class KnownPatients:
+    """Matches Patient resources to the hospital's existing patients. `systems` are the identifier
+    systems of patient numbers. Synchronous methods are blocking."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        vault: Vault,
+        systems: Iterable[str],
+        moved_height: Callable[[], int],
+    ) -> None:
+        """Joins and separations make the gateway move records to another pseudonym. The callback
+        `moved_height()` returns the block height up to which it has finished doing so."""
+        self._moved_height = moved_height
+        self._backend = backend
+        self._vault = vault
+        self._systems = frozenset(systems)
+        self._claims = Claims()
+
+    def claimed(self, people: Iterable[Demographics]) -> AbstractAsyncContextManager[None]:
+        """Returns a context manager that locks the patient numbers of `people` while they are
+        registered. A concurrent request for the same person waits, and then finds the new
+        patient."""
+        return self._claims.claimed(number for each in people for number in self.numbers(each))
+
+    @property
+    def identifies_patients(self) -> bool:
+        """Whether any identifier system is configured for matching patients."""
+        return bool(self._systems)
+
+    def numbers(self, person: Demographics) -> frozenset[str]:
+        """Returns the identifiers of `person` whose system is configured for matching patients."""
+        return issued_by(person.numbers, self._systems)
+
+    def recognize(
+        self, person: Demographics, more: Iterable[tuple[bytes, Demographics]] = ()
+    ) -> bytes | None:
+        """Returns the pseudonym of the known patient who matches `person`, or None.
+
+        `more` has the (pseudonym, demographics) of patients who are still being registered, and who
+        also count as known. Raises `AnotherPerson` if a patient number of `person` belongs only to
+        patients with conflicting demographics, or to several different people.
+        """
+        numbers, state = self.numbers(person), self._state()
+        known = [each for number in numbers for each in self._with_number(state, number)]
+        known += [(patient, other) for patient, other in more if numbers & self.numbers(other)]
+        if not known:
+            retired = {survivor(state, owner_of(each)) for each in self._retired(state, person)}
+            if len(retired) > 1:
+                raise AnotherPerson(("identifier",))
+            return min(retired, default=None)
+        details = {patient: self._details(state, patient) for patient, _ in known}
+        for patient, other in known:
+            details[patient].append(other)
+        differing = [
+            (patient, contradictions(person, other) or contradictions(person, *details[patient]))
+            for patient, other in known
+        ]
+        same = sorted({patient for patient, elements in differing if not elements})
+        if not same:
+            raise AnotherPerson(sorted({each for _, elements in differing for each in elements}))
+        for pair in combinations(same, 2):
+            if are_separated(state, *pair) or _differences(details[pair[0]], details[pair[1]]):
+                raise AnotherPerson(("identifier",))
+        # Several matches are duplicates that staff can merge. Always pick the same one.
+        return same[0]
+
+    def records_of(self, person: Demographics) -> list[bytes]:
+        """Returns the IDs of the Patient records of the known patient who matches `person`.
+
+        If `person` lacks or changes details that are already known, the list also has the Patient
+        records under pseudonyms that were merged into this patient. That keeps the caller from
+        creating a new, incomplete Patient for someone who already has one.
+        """
+        patient, state = self.recognize(person), self._state()
+        if patient is None:
+            return []
+        is_incomplete = any(changes(each, person) for each in self._details(state, patient))
+        owners = same_person(state, patient) if is_incomplete else (patient,)
+        found = {
+            record
+            for number in self.numbers(person)
+            for record, other in self._vault.patients_with_number(number)
+            if owner_of(record) in owners and not contradictions(person, other)
+        } or {each for each in self._retired(state, person) if owner_of(each) in owners}
+        return sorted(found, key=lambda each: (owner_of(each) != patient, each))
+
+    def holders(self, number: str) -> set[bytes] | None:
+        """Returns the pseudonyms of the patients who have the patient number `number`. Returns None
+        if its identifier system is not one of those configured for matching patients."""
+        if not issued_by((number,), self._systems):
+            return None
+        return {patient for patient, _ in self._with_number(self._state(), number)}
+
+    def check_moved(self, state: DecodedState, record: bytes) -> None:
+        """Raises `Busy` if `record` belongs to a patient whose records a join is still moving,
+        because a write would find only some of them. A failed move does not block writes."""
+        link = join_of(state, owner_of(record))
+        if link is not None:
+            done = self._backend.store.header(self._moved_height())
+            if not done or done.timestamp_ms < link.linked_ms or is_record_erased(state, record):
+                raise Busy("patient.moving", "the patient's records are being moved after a join")
+
+    def check_mergeable(self, patient: bytes, other: bytes) -> None:
+        """Raises `AnotherPerson` if the demographics show that these are two different people."""
+        state = self._state()
+        if differing := _differences(self._details(state, patient), self._details(state, other)):
+            raise AnotherPerson(differing)
+
+    def check_matches_record(
+        self, record: bytes, person: Demographics, changes_max: int | None = None
+    ) -> None:
+        """Raises `AnotherPerson` if the demographics in `person` do not match the Patient in
+        `record`. For an update of that Patient, `changes_max` is how many personal details the
+        update may change or remove."""
+        current = self._stored(record)
+        if changes_max is not None:
+            elements = identity_conflicts(current, person, self._systems, changes_max=changes_max)
+        else:
+            before = self.numbers(current)
+            is_other = before and before.isdisjoint((*person.numbers, *person.former))
+            elements = contradictions(person, current)
+            if (
+                is_other
+                and (numbers := self.numbers(person))
+                and numbers.isdisjoint(current.former)
+            ):
+                elements = ("identifier",)
+        # The person's other Patients may know details that this one lacks.
+        differing = contradictions(person, *self._details(self._state(), owner_of(record)))
+        if elements := elements or tuple(it for it in differing if not current.values(it)):
+            raise AnotherPerson(elements)
+
+    def check_stays_apart(
+        self,
+        stored: PatientEntry,
+        person: Demographics,
+        more: Iterable[Demographics],
+        *,
+        is_correction: bool,
+    ) -> None:
+        """Raises `AnotherPerson` if updating the Patient `stored` to `person` would give it another
+        person's details. Other people are the known patients and `more`, the rest of the FHIR
+        transaction. With `is_correction`, which marks a deliberate correction of personal details,
+        taking another patient's number is an error too."""
+        current, state, numbers = stored.person, self._state(), self.numbers(person)
+        own = survivor(state, owner_of(stored.record))
+        # If a correction removed the name or birth date, the update that adds them completes it.
+        is_unfinished = not current.similarity_keys() and any(
+            {"name", "birthDate"}.intersection(each.elements) for each in stored.corrections
+        )
+        changed = losses(current, person) or (losses(person, current) if is_unfinished else ())
+        if is_correction or is_unfinished:
+            taken = numbers if changes(current, person) else numbers - self.numbers(current)
+            if any(patient != own for it in taken for patient, _ in self._with_number(state, it)):
+                raise AnotherPerson(("identifier",))
+        if not changed:
+            return
+        alike = {survivor(state, each) for each in self._vault.patients_like(person)} - {own}
+        others = [self._details(state, each) for each in alike]
+        keys = set(person.similarity_keys())
+        others += [[each] for each in more if keys.intersection(each.similarity_keys())]
+        if not all(contradictions(person, *each) for each in others):
+            raise AnotherPerson(changed)
+
+    def corrections(self, patient: bytes | None = None) -> list[Correction]:
+        """Returns the changes of personal details in this organization's Patient records, newest
+        first. If `patient` is given, returns only those of that person, under any of their
+        pseudonyms."""
+        owners = (None,) if patient is None else same_person(self._state(), patient)
+        found = (each for owner in owners for each in self._vault.corrections(owner))
+        return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
+
+    def says_less(self, record: bytes, person: Demographics) -> bool:
+        """Returns whether replacing the Patient in `record` with `person` would lose information,
+        such as a name, an identifier or the birth date."""
+        return says_less(self._stored(record), person, self._systems)
+
+    def identifies(self, record: bytes, person: Demographics) -> bool:
+        """Returns whether `person` has a family name or birth date while the stored Patient in
+        `record` has neither, as when an unidentified patient is finally identified."""
+        stored = self._stored(record)
+        return bool(person.families or person.birth_date) and not (
+            stored.families or stored.birth_date
+        )
+
+    def has_number(self, record: bytes, number: str) -> bool:
+        """Returns whether the Patient in `record` has the patient number `number`, in an identifier
+        system that is configured for matching patients."""
+        entry = self._vault.entry(record)
+        return entry is not None and number in self.numbers(entry.person)
+
+    def duplicates(self, patient: bytes | None = None) -> tuple[Duplicate, ...]:
+        """Returns possible duplicates, those with a shared identifier first. If `patient` is given,
+        returns only the pairs that include that patient."""
+        state = self._state()
+        found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
+        for number in issued_by(self._vault.shared_numbers(), self._systems):
+            for (one, first), (other, second) in combinations(self._with_number(state, number), 2):
+                pair = (min(one, other), max(one, other))
+                if one != other and not are_separated(state, one, other):
+                    differs = contradictions(first, second)
+                    found[pair] = min(found.get(pair, differs), differs, key=len)
+        alike = dict.fromkeys(
+            (min(ids), max(ids))
+            for entries in self._vault.similar_patients()
+            for one, other in combinations(entries, 2)
+            if one.person.sex and one.person.sex == other.person.sex
+            if len(ids := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
+            and not are_separated(state, *ids)
+        )
+        numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]
+        likely = [Duplicate(*pair, False, ()) for pair in sorted(alike) if pair not in found]
+        requested = None if patient is None else survivor(state, patient)
+        return tuple(
+            each for each in (*numbered, *likely) if requested in {None, each.patient, each.other}
+        )
+
+    def _with_number(
+        self, state: DecodedState, number: str
+    ) -> Iterator[tuple[bytes, Demographics]]:
+        for record, person in self._vault.patients_with_number(number):
+            self.check_moved(state, record)
+            yield survivor(state, owner_of(record)), person
+
+    def _retired(self, state: DecodedState, person: Demographics) -> Iterator[bytes]:
+        """Yields the IDs of the Patient records that list a patient number of `person` as a former
+        number, which data that arrives late may still use. A Patient whose personal details
+        conflict with `person` is left out, because the number may have been reassigned."""
+        for number in self.numbers(person):
+            for each in self._vault.patients_who_had(number):
+                self.check_moved(state, each.record)
+                if not contradictions(person, *self._details(state, owner_of(each.record))):
+                    yield each.record
+
+    def _stored(self, record: bytes) -> Demographics:
+        entry = self._vault.entry(record)
+        if entry is None:
+            raise AnotherPerson(())
+        return entry.person
+
+    def _details(self, state: DecodedState, patient: bytes) -> list[Demographics]:
+        """Returns the demographics in this organization's Patient records for `patient`, including
+        those under merged pseudonyms."""
+        ids = same_person(state, patient)
+        return [person for each in ids for _, person in self._vault.patients_of(each)]
+
+    def _state(self) -> DecodedState:
+        return decoded(self._backend.store.state)
+
+
+def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:
+    """Returns the personal details, such as the birth date, in which two people differ. `ones` and
+    `others` are their Patient records. A detail does not count if even one record in `ones` agrees
+    with `others` on it, or if either person lacks it."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if (known := [each for each in ones if each.values(detail)])
+        and all(detail in contradictions(each, *others) for each in known)
+    )

@@ -1,0 +1,453 @@
+"""Proposes merges, separations and joins of patients, and moves records once they take effect.
+
+The ledger decides when a change takes effect (`ledger.identity.changes`). The records that a
+separation lists are then copied to the other person's pseudonym, with all versions, and the
+originals are erased. Choosing and moving them are both logged reads by the proposer. New IDs are
+derived from the old ones, so references stay valid even if a move is interrupted.
+
+A join moves all of this organization's records, even those written later to the old pseudonym.
+"""
+
+import hmac
+import logging
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise
+from typing import Final, NamedTuple, TypeAlias
+
+from chain.errors import InvalidMessage, Rejected
+from client.fhir_json import Value, parse
+from gateway.core.errors import Denied, Unavailable
+from gateway.core.follower import FollowedBlock
+from gateway.core.pending_writes import PendingWrites
+from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.turns import Turns
+from gateway.fhir.demographics import proof_of, unproven
+from gateway.fhir.separation import StoredRecord, separate_records, with_new_ids
+from gateway.index.search.tables import SUFFIX_BYTES
+from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
+from gateway.keys.vault import Vault
+from gateway.patients.known_patients import AnotherPerson
+from gateway.records.permissions import Requester
+from gateway.records.reading import AuditedReader, Opened
+from gateway.records.writing import Destination, Draft, RecordWriter
+from ledger import queries
+from ledger.access.decision import Actor
+from ledger.access.task_queries import identity_changes
+from ledger.actions import Action
+from ledger.governance.succession import acting_for
+from ledger.identity.persons import (
+    are_separated,
+    join_of,
+    joined_to,
+    links_of,
+    same_person,
+    survivor,
+)
+from ledger.identity.proxies import check_registered
+from ledger.ids import counterpart, new_record_id, owner_of
+from ledger.records.legal_holds import is_held
+from ledger.records.moves import check_join
+from ledger.records.scopes import is_record_erased
+from ledger.schema.identity_change import (
+    CORRECTIONS_MAX,
+    IDENTITY_CHANGE,
+    ChangeKind,
+    IdentityChangeEntry,
+    PatientJoin,
+    Signer,
+)
+from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+IDS_KEY: Final = b"moved"
+RECORDS_MAX: Final = 65_536
+"""The maximum number of records of one pseudonym that a separation examines, which limits its
+memory. Any further records stay where they are, and are reported as unclear."""
+_CHUNK_VERSIONS: Final = 128
+"""The record versions to move per transaction. One record's versions are never split up."""
+
+_Contents: TypeAlias = dict[tuple[bytes, int], Opened]
+
+
+class Separation(NamedTuple):
+    """A proposal to separate two people who share a pseudonym. The second pseudonym, `other`, gets
+    the `moved` records. `unclear` records were not attributed to either person, and stay."""
+
+    change: bytes
+    other: bytes
+    moved: tuple[bytes, ...]
+    unclear: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Record:
+    id: bytes
+    versions: tuple[RecordEntry, ...]
+
+    @property
+    def retracted(self) -> bool:
+        return self.versions[-1].retracted
+
+    def sealed(self) -> list[tuple[bytes, int]]:
+        """Returns (record ID, version number) for each version that is not a retraction."""
+        return [(self.id, each.version) for each in self.versions if not each.retracted]
+
+
+class PatientRepairs:
+    """Proposes merges, separations and joins on behalf of staff. It is also the block consumer that
+    moves records to their new pseudonym."""
+
+    name = "moves"
+    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
+
+    def __init__(
+        self,
+        submitter: Submitter,
+        vault: Vault,
+        reader: AuditedReader,
+        writer: RecordWriter,
+        pending: PendingWrites,
+    ) -> None:
+        self._submitter = submitter
+        self._backend = submitter.backend
+        self._vault = vault
+        self._reader = reader
+        self._writer = writer
+        self._pending = pending
+        self._separating = Turns()
+
+    async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
+        """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
+        `actor` is None for an admission feed. If a feed repeats a merge, the ID of the existing
+        change is returned. Raises `Rejected`, `NoQuorum` or `Busy`."""
+        await self._pending.settle()
+        state = decoded(self._backend.store.state)
+        for link in links_of(state, patient) if actor is None else ():
+            if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
+                return link.change
+        if actor is None and not are_separated(state, patient, into):
+            proposed = await self._backend.in_thread(lambda: self._changes(patient, "merge"))
+            for change, entry in proposed:
+                is_feeds = entry.proposer.principal == self._submitter.wallet.principal
+                if is_feeds and entry.patients[1] == into:
+                    return change
+        builder = self._submitter.builder()
+        change = builder.new_case(patient)
+        builder.add(PatientMerge(change, actor, into))
+        await self._pending.send(self._submitter.sign(builder))
+        return change
+
+    async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:
+        """Proposes to move this hospital's records about `patient` to `into`, the same person's
+        pseudonym from another hospital. Returns the ID of the identity change.
+
+        Raises `AnotherPerson` if the two hospitals' Patient records do not match, or `ReadError` if
+        the proposer, `actor`, cannot read the records. Can also raise `Rejected`, `NoQuorum` or
+        `Busy`.
+        """
+        in_thread, member = self._backend.in_thread, self._submitter.member
+        now_ms = self._submitter.next_block_ms()
+
+        def find() -> tuple[list[_Record], list[_Record]]:
+            state = decoded(self._backend.store.state)
+            check_join(state, Actor(actor, member), patient, into, now_ms)
+            # Any hospital can write a Patient, so trust only the hospital that issued the card.
+            home = check_registered(state, into, "into").organization
+            theirs = self._records(into, {home, acting_for(state, home) or home})
+            ours = [one for each in same_person(state, patient) for one in self._records(each)]
+            return ours, [each for each in theirs if not each.retracted]
+
+        ours, theirs = await in_thread(find)
+        own = [one async for part in self._patients(actor, ours, required=True) for one in part]
+        found = await anext(self._patients(actor, theirs, required=False), None)
+        card = [it for _, it in found or ()]
+        current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
+        # A join that is repeated for the remaining records may have no Patient left to compare.
+        is_repeated = joined_to(decoded(self._backend.store.state), patient) == into
+        for one in current or ([] if is_repeated else [{}]):
+            differing = [unproven(one, other, now_ms) for other in card or [{}]]
+            if all(differing):
+                raise AnotherPerson(min(differing, key=len))
+        for change, entry in await in_thread(lambda: self._changes(patient, "join")):
+            is_same = (entry.proposer.principal, entry.patients[1]) == (actor, into)
+            if is_same and entry.status in {"proposed", "waiting"}:
+                return change
+        corrections = await self._corrections(actor, [each for each, _ in own])
+        change = self._submitter.builder().new_case(patient)
+        await self._submitter.commit_actions(PatientJoin(change, actor, into, corrections))
+        return change
+
+    async def _patients(
+        self, actor: bytes, records: Sequence[_Record], *, required: bool
+    ) -> AsyncIterator[list[tuple[_Record, dict[str, Value]]]]:
+        """Reads `records` on behalf of `actor`, oldest first, and yields the Patient resources
+        among them in batches. Records that `actor` may not read are skipped, unless `required` is
+        true. Raises `ReadError`."""
+        for chunk in _chunks(sorted(records, key=lambda each: each.versions[0].timestamp_ms)):
+            ids = {each.id: each for each in chunk}
+            last = [each.sealed()[-1] for each in chunk]
+            opened = await self._read(actor, last, ids if required else ())
+            if found := await self._backend.in_thread(partial(_patients_in, opened.values())):
+                yield [(ids[record], resource) for record, resource in found]
+
+    async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
+        """Returns who changed a name or birth date in the Patient records `patients`, and when.
+        Their versions are read on behalf of `actor`."""
+        opened = await self._read(actor, [one for each in patients for one in each.sealed()])
+        versions = sorted(opened.values(), key=lambda it: (it.entry.timestamp_ms, it.entry.version))
+        return tuple(
+            Signer(after.entry.actor, after.entry.timestamp_ms)
+            for before, after in pairwise(versions)
+            if proof_of(_resource(before.content)) != proof_of(_resource(after.content))
+        )[-CORRECTIONS_MAX:]
+
+    async def separate(
+        self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
+    ) -> Separation:
+        """Proposes, on behalf of `actor`, to move the `chosen` records and related ones from the
+        pseudonym `patient` to `other`, or to a new patient if `other` is None.
+
+        If there are too many records for one identity change, it proposes several. Raises
+        `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
+        """
+        records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
+        named = set(chosen)
+        # Patient records come next, because the other records are assigned by referring to them.
+        patients = dict(await self._backend.in_thread(lambda: self._vault.patients_of(patient)))
+        records.sort(key=lambda each: (each.id not in named, each.id not in patients))
+        records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
+        if not named <= {each.id for each in records}:
+            raise Rejected("record.unknown", "records")
+        if chosen:
+            await self._backend.in_thread(lambda: self._check_not_held(patient))
+        opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
+        first = {each.id: each.versions[0].transaction for each in records}
+        stored = (StoredRecord(it, first[it], _resource(opened[it, n].content)) for it, n in opened)
+        division = await self._backend.in_thread(lambda: separate_records([*stored], chosen))
+        moved, changes = sorted(division.moved), []
+        async with self._separating:
+            for start in range(0, len(moved) or 1, MOVED_RECORDS_MAX):
+                part = tuple(moved[start : start + MOVED_RECORDS_MAX])
+                change, other = await self._propose(patient, other, part, actor)
+                changes.append(change)
+        assert other is not None, "a proposed separation names the other patient"
+        unclear = (*division.unclear, *(each.id for each in unexamined))
+        return Separation(changes[0], other, division.moved, unclear)
+
+    async def _propose(
+        self, patient: bytes, other: bytes | None, records: tuple[bytes, ...], actor: bytes
+    ) -> tuple[bytes, bytes]:
+        """Proposes a separation that moves `records` to `other`, or to a new patient if that is
+        None. Returns the IDs of the identity change and of that patient. If the same proposal is
+        already pending, returns its IDs instead."""
+        for change, entry in await self._backend.in_thread(
+            lambda: self._changes(patient, "separation")
+        ):
+            is_same = (entry.proposer.principal, entry.records) == (actor, records)
+            if is_same and entry.status == "proposed" and other in {None, entry.patients[1]}:
+                return change, entry.patients[1]
+        new = [self._writer.new_patient()] if other is None else []
+        change = self._submitter.builder().new_case(patient)
+        proposal = PatientSeparate(change, actor, other or new[0].principal, records)
+        await self._writer.write([], lambda draft: draft.builder.add(proposal), patients=new)
+        return change, proposal.other
+
+    def wants(self, block: FollowedBlock) -> bool:
+        present = {type(each.action) for each in block.actions}
+        return bool(present & IDENTITY_ACTIONS or self._late_joins(block))
+
+    def _late_joins(self, block: FollowedBlock) -> set[bytes]:
+        """Returns the IDs of the completed joins that must move more records, because in `block`
+        this gateway wrote to a pseudonym whose records had already been moved away."""
+        state, own = decoded(self._backend.store.state), self._submitter.wallet.principal
+        owners = {
+            owner_of(each.action.record)
+            for each in block.actions
+            if each.sender == own and isinstance(each.action, RecordPut | RecordAmend)
+        }
+        return {link.change for each in owners if (link := join_of(state, each))}
+
+    async def consume(self, block: FollowedBlock) -> None:
+        """Moves records to their new pseudonym for each completed separation or join that `block`
+        affects."""
+        in_thread, state = self._backend.in_thread, decoded(self._backend.store.state)
+        changes = await in_thread(lambda: {*changes_in(state, block), *self._late_joins(block)})
+        for change in sorted(changes):
+            entry = IDENTITY_CHANGE.get(state, change)
+            if entry is None or entry.status != "completed":
+                continue
+            remaining = partial(self._remaining, entry)
+            if entry.kind == "join" and entry.organization == self._submitter.member:
+                remaining = partial(self._remaining_of_join, change, entry)
+            elif not entry.records:
+                continue
+            records, ids = await in_thread(remaining)
+            for chunk in _chunks(records):
+                try:
+                    await self._move(change, entry.proposer.principal, chunk, ids)
+                except Unavailable as unavailable:
+                    raise Busy(unavailable.code, unavailable.cause) from None
+
+    def _remaining(self, entry: IdentityChangeEntry) -> tuple[list[_Record], dict[bytes, bytes]]:
+        """Returns the records that the separation `entry` still has to move to the second person,
+        and a map from old to new IDs for rewriting references. The map covers all separations
+        between the same two people."""
+        patient, other = entry.patients[:2]
+        listed = set(entry.records)
+        records = [each for each in self._records(patient) if each.id in listed]
+        if not records or not are_separated(decoded(self._backend.store.state), patient, other):
+            return [], {}
+        self._check_not_held(patient)
+        for _, each in self._changes(patient, "separation"):
+            if each.patients[1] == other and each.status != "withdrawn":
+                listed.update(each.records)
+        # A record with more versions than fit in a transaction must not hold up the others.
+        records.sort(key=lambda each: len(each.versions))
+        return records, {each: self._moved_id(each, other) for each in listed} | {patient: other}
+
+    def _moved_id(self, record: bytes, owner: bytes) -> bytes:
+        """Returns the ID that `record` gets when it moves to the pseudonym `owner`.
+
+        The new ID keeps the old one's suffix, a hash of the client-assigned id. Otherwise, the
+        client's next PUT would create the resource again under the old pseudonym.
+        """
+        digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
+        return new_record_id(owner, digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:])
+
+    def _remaining_of_join(
+        self, change: bytes, entry: IdentityChangeEntry
+    ) -> tuple[list[_Record], dict[bytes, bytes]]:
+        """Returns the records that a join still has to move, and a map from old to new record IDs
+        for rewriting references, which includes the records already moved. `change` is the join's
+        ID, and `entry` is its ledger entry."""
+        state, (patient, into) = decoded(self._backend.store.state), entry.patients[:2]
+        link, owners = join_of(state, patient), same_person(state, patient)
+        if link is None or link.change != change:
+            return [], {}
+        ids = dict.fromkeys(owners, into)
+        records = [one for each in owners for one in self._records(each)]
+        with self._backend.store.snapshot() as snapshot:
+            for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
+                ids[old] = self._moved_id(old, into)
+        for each in {owner_of(record.id) for record in records}:
+            self._check_not_held(each)
+        # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.
+        last = {record for each in owners for record, _ in self._vault.patients_of(each)}
+        return sorted(records, key=lambda each: (each.id in last, len(each.versions))), ids
+
+    def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
+        with self._backend.store.snapshot() as state:
+            found = identity_changes(state, patient, limit=None)
+        return [
+            (change, entry)
+            for _, change, entry in found
+            if entry.kind == kind and entry.patients[0] == patient
+        ]
+
+    def _check_not_held(self, patient: bytes) -> None:
+        if is_held(decoded(self._backend.store.state), patient, None):
+            raise Rejected("erasure.on_hold", "records")
+
+    def _records(self, patient: bytes, authors: Collection[str] = ()) -> list[_Record]:
+        """Returns the unerased records about `patient` that `authors` (default: this organization)
+        wrote."""
+        with self._backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            return [
+                _Record(record, queries.record_versions(state, record, entry.version))
+                for record, entry in RECORD.scan(state, patient)
+                if entry.organization in (authors or {self._submitter.member})
+                and not is_record_erased(state, record)
+            ]
+
+    async def _read(
+        self, actor: bytes, versions: Sequence[tuple[bytes, int]], required: Collection[bytes] = ()
+    ) -> _Contents:
+        """Decrypts the (record ID, version number) pairs in `versions` on behalf of `actor`. Denied
+        records are left out unless their ID is in `required`. Any other failure raises `ReadError`.
+        """
+        outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, to_move=True)
+        opened = {}
+        for version, outcome in zip(versions, outcomes, strict=True):
+            if isinstance(outcome, Opened):
+                opened[version] = outcome
+            elif not isinstance(outcome, Denied) or version[0] in required:
+                raise outcome
+        return opened
+
+    async def _move(
+        self, change: bytes, actor: bytes, records: Sequence[_Record], ids: Mapping[bytes, bytes]
+    ) -> None:
+        """Moves `records` to another pseudonym for the identity change `change`. It reads all their
+        versions on behalf of `actor`, copies them, and erases the originals. `ids` maps old record
+        IDs to new ones."""
+        opened = await self._read(actor, [one for each in records for one in each.sealed()])
+        readable = [each for each in records if opened.keys() >= set(each.sealed())]
+        if len(readable) < len(records):
+            _LOG.warning("some records were not moved because the proposer may no longer read them")
+        if not readable:
+            return
+        destinations = await self._backend.in_thread(
+            lambda: {
+                it.name: self._destination(ids[it.record], it.record, it.name.category)
+                for it in opened.values()
+            }
+        )
+
+        def compose(draft: Draft) -> None:
+            for record in readable:
+                new, last = ids[record.id], record.versions[-1]
+                for version in (opened[each] for each in record.sealed()):
+                    destination = destinations[version.name]
+                    content = with_new_ids(version.content, ids)
+                    if version.entry.version == 1:
+                        draft.put(destination, content, new)
+                    else:
+                        draft.amend(destination, new, version.entry.version, content)
+                if last.retracted:
+                    draft.retract(new, last.version)
+                if version.access is None:  # The read is only in the local log so far.
+                    raise NoQuorum(submitted=False)
+                draft.builder.add(RecordMove(change, version.access, record.id, last.version, new))
+
+        await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
+
+    def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
+        """Returns the owner and category to write to when the record `old` in `category` moves to
+        the ID `new`."""
+        patient, other = owner_of(old), owner_of(new)
+        general = self._vault.current_key(patient)
+        if general is not None and general.name.category == category:
+            return Destination(other)
+        return Destination(other, counterpart(category, patient, other))
+
+
+def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
+    """Splits `records`, in order, into one batch per transaction. A record with many versions gets
+    its own batch, which may still be too large."""
+    chunk: list[_Record] = []
+    for each in records:
+        if chunk and sum(len(one.versions) for one in (*chunk, each)) > _CHUNK_VERSIONS:
+            yield chunk
+            chunk = []
+        chunk.append(each)
+    if chunk:
+        yield chunk
+
+
+def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:
+    resources = ((each.record, _resource(each.content)) for each in opened)
+    return [(record, it) for record, it in resources if it.get("resourceType") == "Patient"]
+
+
+def _resource(content: bytes) -> dict[str, Value]:
+    try:
+        value = parse(content)
+    except InvalidMessage:
+        return {}
+    return value if isinstance(value, dict) else {}

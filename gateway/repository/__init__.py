@@ -1,0 +1,1 @@
+"""Reads, searches and writes FHIR resources for one caller, over any protocol."""

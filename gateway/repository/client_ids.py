@@ -1,0 +1,290 @@
+"""Client-assigned ids: `PUT Patient/p-17` creates a resource with `p-17` as an alias.
+
+The record still gets a ledger id, which ends in a keyed hash of the type and the alias. Nothing
+extra is stored, and the alias is not visible on the chain. An alias is valid only at this gateway,
+for records that its organization wrote. Aliases in references are replaced by ledger ids before a
+resource is stored, so reassigning an alias cannot redirect a reference.
+"""
+
+import hmac
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cache, partial
+from typing import Final
+
+from chain.errors import Rejected
+from client.crypto.sealing import Random
+from gateway.fhir.bundles import Entry
+from gateway.fhir.identity import (
+    ID,
+    PATIENT_ALIAS,
+    is_ledger_id,
+    record_id,
+    to_pseudonym,
+    to_record,
+)
+from gateway.fhir.outcome import Issue, problem, problem_for
+from gateway.fhir.references import relative
+from gateway.fhir.rewriting import Target, Use, rewrite
+from gateway.fhir.search.problem import SearchProblem
+from gateway.fhir.search.query import Query, parse_query
+from gateway.gateway import Gateway
+from gateway.http.fhir.context import RequestContext
+from gateway.http.fhir.errors import ledger_only
+from gateway.index.erased_names import is_erased_record
+from gateway.index.search.tables import SUFFIX_BYTES
+from ledger import queries
+from ledger.identity.persons import same_person
+from ledger.ids import new_record_id, owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.schema.care import ERASURE
+from ledger.state import decoded
+
+VERSION_CONFLICT: Final = "record.version_out_of_order"
+"""The ledger's rejection code for a write that lost a race with another write."""
+_LOOKUPS_MAX: Final = 1_024
+"""The maximum number of client-assigned ids that one search may look up."""
+Name = tuple[str, str]
+"""A resource type and a client-assigned id."""
+
+
+def is_client_id(fhir_id: str) -> bool:
+    """Returns whether `fhir_id` is a valid id that does not look like a record id or pseudonym."""
+    return bool(ID.match(fhir_id)) and to_record(fhir_id) is None and to_pseudonym(fhir_id) is None
+
+
+def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
+    """Returns the ledger id for the client-assigned id `fhir_id`, or `fhir_id` itself if it is
+    unknown. If several records have had that id, prefers one that is not deleted. Blocking."""
+    if not is_client_id(fhir_id):
+        return fhir_id
+    records = gateway.record_index.with_suffix([_suffix(gateway, resource_type, fhir_id)])
+    return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
+
+
+def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
+    """Returns the ledger id for the client-assigned id `fhir_id`. If the caller may not read the
+    record, returns `fhir_id` unchanged, because resolving it would reveal the record's type. The id
+    of a Patient always resolves, just as a lookup by patient number does."""
+    found = ledger_id(context.gateway, resource_type, fhir_id)
+    if found == fhir_id or resource_type == "Patient":
+        return found
+    return found if context.may_read(bytes.fromhex(found)) else fhir_id
+
+
+def records_of(gateway: Gateway, names: Iterable[Name]) -> dict[Name, list[bytes]]:
+    """Maps each (resource type, client-assigned id) in `names` to the records that have had it,
+    including deleted ones. Unused names are omitted. Blocking."""
+    named = {_suffix(gateway, *each): each for each in names}
+    found: dict[Name, list[bytes]] = {}
+    for record in gateway.record_index.with_suffix(list(named)) if named else ():
+        found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
+    return found
+
+
+def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
+    """Returns whether a non-deleted resource has the client-assigned id `own_id`. Blocking."""
+    record = to_record(ledger_id(gateway, resource_type, own_id))
+    return record is not None and _is_current(gateway, record)
+
+
+def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
+    """Maps each (resource type, client-assigned id) that a bundle creates to its bundle entry."""
+    return {
+        (each.request.type, each.request.new_client_id): each
+        for each in entries
+        if each.request and each.request.new_client_id
+    }
+
+
+def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
+    """Checks that the client-assigned ids in `named` are available for new resources, and maps each
+    to the deleted records that once had it. Blocking.
+
+    Raises `FhirProblem` (410) if an id belonged to an erased record, and `Rejected` if a concurrent
+    request has taken one.
+    """
+    if not named:
+        return {}
+    state = decoded(gateway.submitter.backend.store.state)
+    # The index is read first, because an erasure moves a name from there to the erased ones.
+    aliases = {("Basic", PATIENT_ALIAS + it[1]): it for it in named if it[0] == "Patient"}
+    earlier, aliased = records_of(gateway, named), records_of(gateway, aliases)
+    names = {_suffix(gateway, *it): aliases.get(it, it) for it in (*named, *aliases)}
+    erased = {
+        names[suffix]: "patient.erased" if is_patient else "record.erased"
+        for suffix, is_patient in gateway.record_index.erased_among(list(names)).items()
+    }
+    for name, records in earlier.items():
+        if any(_is_current(gateway, each) for each in records):
+            raise Rejected(VERSION_CONFLICT, "record")
+        if any(is_erased_record(state, each) for each in records):
+            erased.setdefault(name, "record.erased")
+    for alias, records in aliased.items():
+        if any(is_erased_record(state, it) or _outlives_patient(gateway, it) for it in records):
+            erased.setdefault(aliases[alias], "record.erased")
+    text, fix = "the record with this id was erased", "do not send the resource again"
+    issues = [
+        Issue("deleted", code, text, (named[name].request_expression("url"),), fix)
+        for name, code in erased.items()
+    ]
+    if (error := problem_for(410, issues)) is not None:
+        raise error
+    return earlier
+
+
+def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
+    """Returns whether the record `alias` still exists although its Patient has been erased. An
+    import writes such a record to give an existing Patient an additional client-assigned id."""
+    state = decoded(gateway.submitter.backend.store.state)
+    owners = same_person(state, owner_of(alias))
+    patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
+    return (
+        _is_current(gateway, alias)
+        and any(ERASURE.page(state, each, 1) for each in owners)
+        and all(is_erased_record(state, each) for each in patients)
+    )
+
+
+def new_record(
+    gateway: Gateway, owner: bytes, resource_type: str, own_id: str, random: Random
+) -> bytes:
+    """Returns a new record id that encodes the client-assigned id `own_id`. It is partly random,
+    because a client may reuse `own_id` after a delete, but a record id can be used only once."""
+    fresh = random(16 - SUFFIX_BYTES)
+    return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
+
+
+def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
+    name = f"{resource_type}/{own_id}".encode()
+    return hmac.digest(gateway.vault.derive_for_ids(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
+
+
+def _is_current(gateway: Gateway, record: bytes) -> bool:
+    state = decoded(gateway.submitter.backend.store.state)
+    entry = queries.record(state, record)
+    return entry is not None and not entry.retracted and not is_record_erased(state, record)
+
+
+def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
+    """Replaces client-assigned ids with ledger ids in the request URLs of bundle `entries`. A PUT
+    that creates a resource has no ledger id yet, so its id becomes None. Blocking."""
+    gateway, resolved, seen = context.gateway, [], set()
+    requests = (each.request for each in entries if each.request)
+    used = records_of(
+        gateway, ((it.type, it.id) for it in requests if it.id and is_client_id(it.id))
+    )
+    for entry in entries:
+        request = entry.request
+        if request is not None and request.method != "POST":
+            name = request.id or str((entry.resource or {}).get("id"))
+            if is_ledger_id(request.type, name):
+                raise ledger_only(entry.request_expression("url"))
+        if request is not None and request.id is not None and is_client_id(request.id):
+            records = used.get((request.type, request.id), ())
+            found = (
+                next((record_id(it) for it in records if _is_current(gateway, it)), None)
+                if request.method == "PUT"
+                else readable_id(context, request.type, request.id)
+            )
+            request = replace(request, id=found, own_id=request.id)
+        elif request is not None and request.method == "PUT" and request.query is not None:
+            claimed = (entry.resource or {}).get("id")
+            if isinstance(claimed, str):
+                request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
+                # If nothing matches, the resource is created with this id (FHIR R4 §3.1.0.4.3).
+                if is_client_id(claimed) and not exists(gateway, request.type, claimed):
+                    request = replace(request, own_id=claimed)
+        if request is not None and request.own_id is not None:
+            if (request.type, request.own_id, request.rest) in seen:
+                text, place = "another entry has the same target", entry.request_expression("url")
+                raise problem(400, "bundle.repeated_target", text, place, code="duplicate")
+            seen.add((request.type, request.own_id, request.rest))
+        resolved.append(entry if request is entry.request else replace(entry, request=request))
+    return resolved
+
+
+def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
+    """Replaces client-assigned ids with ledger ids in references to stored resources. Blocking."""
+    base, look_up = context.base, cache(partial(_target_id, context.gateway))
+    inside = {
+        (each.resource["resourceType"], each.resource.get("id"))
+        for each in entries
+        if each.resource
+    }
+    urls = {each.full_url for each in entries}
+
+    def target(text: str, use: Use, _: str) -> Target | None:
+        local = relative(text, base) if use == "reference" else None
+        if local is None or local[:2] in inside:
+            return None
+        kind, name, version = local
+        if not urls.isdisjoint((f"{kind}/{name}", f"{base}/{kind}/{name}")):
+            return None
+        found = look_up(kind, name)
+        history = "" if version is None else f"/_history/{version}"
+        return None if found == name else Target(f"{kind}/{found}{history}", kind)
+
+    def resolved(entry: Entry) -> Entry:
+        if entry.resource is None or _is_from_elsewhere(entry, base):
+            return entry
+        if not any(target(text, "reference", "") for _, text in entry.references):
+            return entry
+        # Issues are ignored here, because the planner rewrites the resource again and reports them.
+        return replace(entry, resource=rewrite(entry.resource, "", target)[0])
+
+    return [resolved(each) for each in entries]
+
+
+def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
+    """Returns the ledger id for `fhir_id`, a client-assigned id in a reference, or `fhir_id` itself
+    if it is unknown. Also resolves the additional ids that imports give to existing Patients."""
+    found = ledger_id(gateway, resource_type, fhir_id)
+    if found != fhir_id or resource_type != "Patient" or not is_client_id(fhir_id):
+        return found
+    alias = to_record(ledger_id(gateway, "Basic", PATIENT_ALIAS + fhir_id))
+    if alias is None or not _is_current(gateway, alias):
+        return fhir_id
+    patients = gateway.vault.patients_of(owner_of(alias))
+    return min((record_id(each) for each, _ in patients), default=owner_of(alias).hex())
+
+
+def _is_from_elsewhere(entry: Entry, base: str) -> bool:
+    """Returns whether a bundle entry's `fullUrl` is outside this server's URL, `base`."""
+    url = entry.full_url or ""
+    return "://" in url and not url.startswith(f"{base}/")
+
+
+def parse_search(
+    context: RequestContext,
+    resource_type: str,
+    pairs: Sequence[tuple[str, str]],
+    *,
+    lenient: bool = False,
+) -> Query:
+    """Parses a search, replacing client-assigned ids in its criteria with ledger ids. Blocking.
+
+    If `lenient`, unknown parameters are ignored. Paging links keep the client's ids, because a
+    ledger id reveals the patient's pseudonym.
+    """
+    gateway = context.gateway
+    look_up = cache(partial(readable_id, context))
+
+    def id_of(kind: str, name: str) -> str:
+        if look_up.cache_info().currsize > _LOOKUPS_MAX:
+            cause = (
+                "the search has too many client-assigned ids to look up; write them as Type/id, "
+                "or split the search"
+            )
+            raise SearchProblem("search.too_complex", "query", cause, "too-costly")
+        return look_up(kind, name) if is_client_id(name) else name
+
+    return parse_query(
+        resource_type,
+        pairs,
+        gateway.submitter.clock.wall_ms(),
+        lenient=lenient,
+        base=context.base,
+        zone=gateway.time_zone,
+        id_of=id_of,
+    )

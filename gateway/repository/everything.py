@@ -1,0 +1,198 @@
+"""`Patient/{id}/$everything`, which returns all of a patient's records that the caller may see.
+
+The first request logs one access per category and author before decrypting anything. Filters and
+later pages are served from the record index, like a search, and count as the same read.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from client.fhir_json import Number, Value
+from gateway.core.errors import Denied, Erased, TooLarge, Unavailable, Unknown
+from gateway.fhir.identity import to_owner
+from gateway.fhir.search.criteria import Criterion
+from gateway.fhir.search.index import Position, SearchResult
+from gateway.fhir.search.parameters import parameters_of
+from gateway.fhir.search.query import PAGE
+from gateway.fhir.supported import LASTING_TYPES, SUPPORTED
+from gateway.http.fhir.context import RequestContext, Resource
+from gateway.http.fhir.errors import unknown
+from gateway.http.fhir.inputs import Inputs
+from gateway.http.fhir.reads import known_type, resolved_id
+from gateway.http.fhir.searches import search_entry, warning_entries
+from gateway.index.search.search import Compartment
+from gateway.records.reading import Opened
+from gateway.repository.client_ids import parse_search
+from gateway.repository.limits import EVERYTHING_RECORDS_MAX
+from gateway.repository.resources import to_response_resource
+from gateway.repository.search_results import (
+    ATTEMPTS_MAX,
+    Scope,
+    check_not_separated,
+    index_opened,
+    open_and_index,
+    opened_for,
+    read_page,
+)
+from ledger import queries
+from ledger.identity.persons import same_person
+from ledger.schema.record import RECORD
+
+_PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
+_CARE_DATES: Final = (
+    "period",
+    "date",
+    "effective-time",
+    "started",
+    "whenhandedover",
+    "collected",
+    "authored",
+    "created",
+)
+"""The date search parameters by which `$everything` filters, in order of preference."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Parameters:
+    """The parsed parameters of `$everything`. `outside` is a FHIR date search value that matches
+    the records to exclude. For a range starting in 2024, it is `eb2024` (ends before 2024)."""
+
+    owner: bytes
+    since_ms: int | None
+    types: tuple[str, ...]
+    count: int
+    outside: str
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Page:
+    """One page of decrypted records. `total` is the number of records on all pages.
+    `is_whole` is false if the caller's access covers only part of the patient's record."""
+
+    records: tuple[bytes, ...]
+    opened: Mapping[bytes, Opened]
+    total: int
+    following: Position | None
+    is_whole: bool
+
+
+async def everything(context: RequestContext) -> Resource:
+    """Handles `Patient/{id}/$everything` by GET or POST."""
+    owner = await patient_of(context, context.call.arguments["id"])
+    inputs = await Inputs.of(context, _PARAMETERS)
+    values = inputs.values
+    ends = (("start", "eb"), ("end", "sa"))
+    parameters = _Parameters(
+        owner,
+        inputs.instant("_since"),
+        tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
+        inputs.count(EVERYTHING_RECORDS_MAX) or EVERYTHING_RECORDS_MAX,
+        ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
+    )
+    page = await _page(context, parameters, inputs.position())
+    return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
+
+
+async def patient_of(context: RequestContext, name: str) -> bytes:
+    """Returns the pseudonym of the Patient with the id `name`. Raises `FhirProblem` (404), or
+    `Erased` if the patient was erased."""
+    fhir_id = await resolved_id(context, "Patient", name)
+    owner = to_owner(fhir_id)
+    if owner is None or queries.organization_of_owner(context.call.backend.store.state, owner):
+        raise unknown()
+    await context.in_thread(partial(check_not_separated, context, fhir_id))
+    return owner
+
+
+async def _page(
+    context: RequestContext, parameters: _Parameters, position: Position | None
+) -> _Page:
+    for _ in range(ATTEMPTS_MAX):
+        if position is None:
+            opened = await open_patient(context, parameters.owner, parameters.count)
+        else:  # The index may have been rebuilt, or a consent given, since the first page.
+            opened, _ = await opened_for(context, Scope((parameters.owner,), ()))
+        logged = await context.logged([parameters.owner])
+        found, is_whole = await context.in_search_thread(
+            partial(_records, logged, parameters, position)
+        )
+        read = await read_page(context, found.matches, opened, is_continued=True)
+        if read is not None:
+            context.omitted.changed = found.changed
+            page = tuple(each for each in found.matches if each in read)
+            if not page:
+                context.omitted.raise_if_unavailable()
+            return _Page(page, read, found.at_least, found.next, is_whole)
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+
+
+async def open_patient(context: RequestContext, patient: bytes, count: int) -> dict[bytes, Opened]:
+    """Decrypts and indexes every record of the patient that the caller may see, including those
+    under merged pseudonyms. Logs one access per category and author. If there are more records than
+    the page size `count`, decrypts only those that are not indexed yet."""
+
+    def needed(owner: bytes) -> tuple[bytes, ...] | None:
+        with context.call.backend.store.snapshot() as state:
+            is_long = len(RECORD.page(state, owner, count + 1)) > count
+        return context.missing(owner) if is_long else None
+
+    reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
+    persons = await context.pseudonyms([patient])
+    opened: list[Opened] = []
+    denied: list[Denied | Erased] = []
+    for each in persons:
+        try:
+            only = await context.in_search_thread(partial(needed, each))
+            outcomes = await reader.open_groups(context.requester, each, only, covering)
+            opened += context.omitted.keep_opened(outcomes.items()).values()
+            if only is not None:  # One read has a size limit, but later pages need every record.
+                rest = [it for it, outcome in outcomes.items() if isinstance(outcome, TooLarge)]
+                await open_and_index(context, rest)
+        except Unknown:
+            raise unknown() from None
+        except (Denied, Erased) as error:
+            denied.append(error)
+    if len(denied) == len(persons):
+        raise denied[0]
+    await index_opened(context, opened)
+    return {each.record: each for each in opened}
+
+
+def _records(
+    context: RequestContext, parameters: _Parameters, position: Position | None
+) -> tuple[SearchResult, bool]:
+    outside = dict(_outside(context, parameters)) if parameters.outside else {}
+    with context.view() as view:
+        owners, may_read = same_person(view.state, parameters.owner), partial(context.may, "r")
+        wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
+        is_whole = all(map(view.permissions.covers_whole_record, owners))
+        return view.compartment(wanted, parameters.count, position), is_whole
+
+
+def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
+    """Yields (resource type, search criterion) pairs that match the resources to exclude from
+    `$everything`, because their clinical date is not between the request's `start` and `end`."""
+    for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
+        known = parameters_of(each)
+        name = next((name for name in _CARE_DATES if name in known), None)
+        if name is not None and "patient" in known:
+            yield each, parse_search(context, each, [(name, parameters.outside)]).criteria[0]
+
+
+def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resource:
+    bundle: Resource = {
+        "resourceType": "Bundle",
+        "type": "searchset",
+        "total": Number(str(page.total)),
+        "link": links,
+    }
+    if not page.is_whole:
+        bundle["meta"] = {"tag": [{"system": "urn:medlock:access", "code": "partial"}]}
+    entries: list[Value] = [
+        search_entry(context, to_response_resource(context.gateway, page.opened[each]), "match")
+        for each in page.records
+    ]
+    entries += warning_entries(context)
+    return {**bundle, "entry": entries} if entries else bundle

@@ -1,0 +1,226 @@
+"""Runs an export job: selects patients, logs the accesses, and sorts their records into files.
+
+A record's type and references are encrypted, so the job decrypts each record once to learn them. It
+does not keep the plaintext.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
+from gateway.fhir.meta import is_ledgers
+from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.supported import SUPPORTED
+from gateway.gateway import Gateway
+from gateway.http.fhir.errors import to_problem
+from gateway.records.permissions import Permissions, ReadPlan
+from gateway.records.reading import Listed, Opened
+from gateway.repository.export.jobs import File, Job
+from gateway.repository.resources import resource_of
+from ledger import queries
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.schema.consent import ACTIVE_CONSENTS
+from ledger.schema.identity import OWNER
+from ledger.schema.record import RECORD
+from node.backend import Busy
+
+GROUPS: Final = ("consenting", "registered")
+DELETED: Final = "deleted"
+RECORDS_MAX: Final = 5_000_000
+"""The maximum number of records in one export job. Each record takes 44 bytes of memory."""
+BATCH_PATIENTS_MAX: Final = 32
+BATCH_RECORDS: Final = 4_096
+"""An export logs its accesses in batches of patients. A batch is full at this many records."""
+RETRY_S: Final = 1.0
+_RECORD_ID: Final = re.compile(rb"/([0-9a-f]{64})")
+_LOG: Final = logging.getLogger("medlock.gateway")
+
+
+def is_included(job: Job, permissions: Permissions, owner: bytes) -> bool:
+    """Returns whether the records of `owner`, a patient or an organization, belong in `job`.
+    `permissions` decides what the exporting service may read."""
+    is_public = queries.organization_of_owner(permissions.state, owner) is not None
+    return is_public or owner in job.registered or permissions.names_purpose(owner)
+
+
+async def run_job(gateway: Gateway, job: Job) -> None:
+    """Selects the records for each file of an export job. On error, sets the job's `failure`."""
+    try:
+        await _Run(gateway, job).run()
+    except FhirProblem as failure:
+        job.failure = failure
+    except Exception as error:  # noqa: BLE001 - the client learns of it from the job's status
+        # After a 503, a client would keep polling a job that has ended.
+        cause = replace(to_problem(error).issues[0], code="exception", fix="start a new export")
+        _LOG.error("an export failed: %s", cause.reason)
+        job.failure = FhirProblem(500, cause)
+    if job.failure is not None:
+        job.files.clear()
+    job.is_complete = True
+
+
+class _Run:
+    def __init__(self, gateway: Gateway, job: Job) -> None:
+        self._gateway, self._job, self._backend = gateway, job, gateway.submitter.backend
+        self._since_ms = -1 if job.since_ms is None else job.since_ms
+        self._waiting: list[bytes] = []
+        """The patients who are still to be exported. The next one is at the end."""
+        self._new: set[bytes] = set()
+        """The patients who are exported in full despite `_since`."""
+        self._organizations: set[bytes] = set()
+        self._shared: set[bytes] = set()
+        """The organizations' records that belong in the export."""
+        self._count = 0
+
+    async def run(self) -> None:
+        await self._confirm_current()
+        tip = self._backend.store.tip()
+        assert tip is not None, "the store has no genesis block"
+        self._job.at_ms = tip.header.timestamp_ms
+        while "registered" in self._job.groups and not await self._is_indexed():
+            self._job.progress = "waiting for the record index"
+        await self._backend.in_thread(self._select)
+        total, reader = len(self._waiting), self._gateway.reader
+        while self._waiting:
+            await self._confirm_current()
+            self._job.progress = f"{total - len(self._waiting)} of {total} patients"
+            listed, failed = await reader.log_export(self._job.requester, self._next_batch)
+            for line, error in failed.items():
+                self._omit(line, error)
+            await self._sort(listed)
+        done: set[bytes] = set()
+        while records := await self._backend.in_thread(lambda: sorted(self._shared - done)):
+            done.update(records)
+            await self._sort(await self._backend.in_thread(partial(self._current, records)))
+
+    async def _confirm_current(self) -> None:
+        while not await self._backend.confirm_current():
+            self._job.progress = "waiting for a quorum"
+            await asyncio.sleep(RETRY_S)
+
+    async def _is_indexed(self) -> bool:
+        try:
+            await self._gateway.indexed()
+        except Busy:
+            await asyncio.sleep(RETRY_S)
+            return False
+        return True
+
+    def _select(self) -> None:
+        job, patients = self._job, set[bytes]()
+        own = self._gateway.record_index.own_patients() if "registered" in job.groups else []
+        with self._gateway.reader.permissions_for(job.requester) as permissions:
+            state = permissions.state
+            self._organizations = {owner for owner, _ in OWNER.scan(state)}
+            for record in own:
+                job.registered.add(owner_of(record))
+                first = queries.record_version(state, record, 1)
+                if first is not None and first.timestamp_ms > self._since_ms:
+                    self._new.add(owner_of(record))
+            if "consenting" in job.groups:
+                grantees = (self._gateway.submitter.owner, job.requester.principal)
+                keys = (key for key, _ in ACTIVE_CONSENTS.scan(state))
+                patients = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
+            self._waiting = sorted(patients | job.registered, reverse=True)
+            # An unchanged record may refer to a Practitioner or Location that has changed.
+            for owner in self._organizations if job.since_ms is not None else ():
+                for record, entry in RECORD.scan(state, owner):
+                    if entry.version > 1 and entry.timestamp_ms > self._since_ms:
+                        self._shared.add(record)
+
+    def _next_batch(self, permissions: Permissions) -> list[tuple[ReadPlan, int]]:
+        batch: list[tuple[ReadPlan, int]] = []
+        for _ in range(BATCH_PATIENTS_MAX):
+            if self._waiting and len(batch) < BATCH_RECORDS:
+                patient = self._waiting.pop()
+                try:
+                    batch += self._plans(permissions, patient)
+                except TooLarge as error:  # One oversized patient must not stop the export.
+                    record, _ = next(RECORD.scan(permissions.state, patient))
+                    self._omit(Listed(record, 0, b""), error)
+        return batch
+
+    def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
+        """Returns a (`ReadPlan`, current version number) pair for each record of `patient` that
+        `permissions` allows exporting. The list is empty if no record has changed or become
+        readable since the export's `_since` time. Otherwise it includes unchanged records, because
+        the exported references need the ID of the Patient resource, which may be one of them."""
+        if not is_included(self._job, permissions, patient):
+            return []
+        if permissions.widened_ms(patient) > self._since_ms:
+            self._new.add(patient)
+        plans, is_changed = [], patient in self._new
+        for record, entry in RECORD.scan(permissions.state, patient):
+            is_recent = entry.timestamp_ms > self._since_ms
+            if entry.retracted and not (is_recent and self._job.since_ms is not None):
+                continue
+            if (plan := permissions.export_plan(record, entry.version)) is not None:
+                plans.append((plan, entry.version))
+                is_changed |= is_recent
+        return plans if is_changed else []
+
+    def _current(self, records: Sequence[bytes]) -> list[Listed]:
+        entries = ((each, queries.record(self._backend.store.state, each)) for each in records)
+        return [
+            Listed(record, entry.version, b"")
+            for record, entry in entries
+            if entry is not None and (self._job.since_ms is not None or not entry.retracted)
+        ]
+
+    async def _sort(self, listed: list[Listed]) -> None:
+        job = self._job
+        await self._backend.in_thread(lambda: listed.sort(key=lambda it: job.rank(it.record)))
+        while listed:
+            count, outcomes = await self._gateway.reader.reopen(
+                job.requester, listed, partial(is_included, job)
+            )
+            await self._backend.in_thread(partial(self._file_all, outcomes))
+            del listed[:count]
+
+    def _file_all(self, outcomes: dict[Listed, Opened | ReadError]) -> None:
+        for line, outcome in outcomes.items():
+            try:
+                if isinstance(outcome, ReadError):
+                    raise outcome
+                self._file(line, outcome)
+            except ReadError as error:
+                self._omit(line, error)
+
+    def _file(self, line: Listed, opened: Opened) -> None:
+        job, owner, resource = self._job, owner_of(line.record), resource_of(opened)
+        kind, is_deleted = str(resource["resourceType"]), opened.entry.version != line.version
+        is_public = owner in self._organizations
+        # Another member's software may have stored an invalid or forged resource.
+        if kind not in SUPPORTED or is_ledgers(resource) or (is_public and kind == "Patient"):
+            raise Unreadable("fhir.not_a_resource")
+        if not is_deleted:
+            is_own = opened.name.author == self._gateway.submitter.owner
+            if kind == "Patient" and (is_own or owner not in job.patients):
+                job.patients[owner] = line.record
+            if not (is_public or owner in self._new or opened.entry.timestamp_ms > self._since_ms):
+                return
+            named = (bytes.fromhex(it.decode()) for it in _RECORD_ID.findall(opened.content))
+            public = {it for it in named if owner_of(it) in self._organizations} - self._shared
+            self._shared.update(
+                it for it in public if queries.record(self._backend.store.state, it)
+            )
+        if kind in job.types:
+            self._add(job.files.setdefault(DELETED if is_deleted else kind, File()), line)
+
+    def _omit(self, line: Listed, error: ReadError) -> None:
+        # An error makes a client run the export again, which helps only if the cause is temporary.
+        issue = to_problem(error).issues[0]
+        issue = issue if isinstance(error, Unavailable) else replace(issue, severity="warning")
+        self._add(self._job.omitted.setdefault(issue, File()), line)
+
+    def _add(self, file: File, line: Listed) -> None:
+        self._count += 1
+        if self._count > RECORDS_MAX:
+            text = f"the export has more than {RECORDS_MAX:,} resources"
+            raise problem(413, "export.too_large", text, "http._type", fix="export fewer types")
+        file.add(line)

@@ -1,0 +1,719 @@
+"""Resources built from ledger entries: Consent, AuditEvent and Provenance.
+
+Callers see them only if they have a care relationship with the patient. An organization also sees
+its own access requests and the consents that name it. A patient's app sees neither Consents nor
+AuditEvents from the ledger. Only privacy officers may search AuditEvents without naming a patient.
+
+A record's type is confidential. A Provenance reveals that type, so reading one is logged as a read
+of the record. A person sees record types only in the AuditEvents of their own reads. Searches also
+find resources of these types that clients have stored as ordinary records.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace as replace_fields
+
+from client.fhir_json import Value
+from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
+from gateway.fhir.audit import audit_event
+from gateway.fhir.consents import consent_resource, request_resource, to_draft
+from gateway.fhir.identity import (
+    record_id,
+    to_access,
+    to_case,
+    to_consent,
+    to_milliseconds,
+    to_provenance,
+    to_record,
+)
+from gateway.fhir.outcome import FhirProblem, problem
+from gateway.fhir.planning import Step
+from gateway.fhir.provenance import provenance as provenance_resource
+from gateway.fhir.search.criteria import (
+    Chain,
+    Criterion,
+    DateOperand,
+    Filter,
+    Has,
+    ReferenceOperand,
+)
+from gateway.fhir.search.extract import Extractor
+from gateway.fhir.search.index import Position, SearchItem, SearchResult
+from gateway.fhir.search.parameters import ID
+from gateway.fhir.search.query import Query
+from gateway.fhir.search.ranges import OPEN_HIGH_MS
+from gateway.http.fhir.context import RequestContext, Resource
+from gateway.http.fhir.errors import ledger_only, unknown
+from gateway.index.record_index_view import View
+from gateway.index.search.search import find_among
+from gateway.records.reading import Opened
+from gateway.repository import patient_searches
+from gateway.repository.limits import LEDGER_SCAN_MAX
+from gateway.repository.resources import Parties, resource_of, to_response_resource
+from gateway.repository.search_results import (
+    ATTEMPTS_MAX,
+    Page,
+    index_opened,
+    open_missing,
+    opened_for,
+    read_page,
+    scope_of,
+    with_merged,
+)
+from ledger import queries
+from ledger.access import patient_queries, task_queries
+from ledger.access.care_relationships import is_grantee, may_know_of
+from ledger.access.decision import EMERGENCY_PURPOSE, Decision
+from ledger.ids import grantee_of, new_case_id, owner_of, restricted_category
+from ledger.schema.consent import (
+    ACCESS,
+    ACCESS_REQUEST,
+    CONSENT,
+    DISPUTE,
+    AccessEntry,
+    AccessRequest,
+    ConsentEntry,
+    RequestEntry,
+)
+from ledger.schema.fields import ALWAYS, Period
+from ledger.schema.record import RECORD, RecordEntry
+from ledger.state import DecodedState, EntryReader
+from node.api.auth.access import Scope
+
+LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
+_NO_OWNER: Final = bytes(16)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class LedgerResource:
+    resource: Resource
+    version: int
+    updated_ms: int
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class LedgerFound:
+    """One page of Consents, AuditEvents or Provenances. `denials` explain any denied access."""
+
+    found: SearchResult
+    resources: tuple[Resource, ...]
+    denials: tuple[Decision, ...]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Candidate:
+    """A Consent, AuditEvent or Provenance that a search may match. `key` is its binary ID, which
+    starts with the patient's pseudonym."""
+
+    key: bytes
+    resource: Resource
+
+
+class _ResourceBuilder:
+    """Builds Consents, AuditEvents and Provenances from ledger state, and checks who sees them."""
+
+    def __init__(
+        self, context: RequestContext, state: DecodedState, view: View | None = None
+    ) -> None:
+        self._state = state
+        self._view = view
+        self._at_ms = context.gateway.submitter.next_block_ms()
+        parties = Parties(state)
+        self.party, self.member = parties.party, parties.member
+        self.our_member = context.gateway.submitter.member
+        self._reader = context.requester.principal
+        self._is_service = context.is_service
+        self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
+        self._known: dict[bytes, bool] = {}
+        self._permissions = context.permissions(state)
+
+    def may_know_of(self, patient: bytes) -> bool:
+        """Returns whether the requester may know that the ledger has data on this patient."""
+        if patient not in self._known:
+            self._known[patient] = may_know_of(self._state, self._reader, patient, self._at_ms)
+        return self._known[patient]
+
+    def may_list_accesses(self, patient: bytes) -> bool:
+        return self._is_auditing or self.may_know_of(patient)
+
+    def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
+        """Returns whether the requester may see the access log `entry` with the ID `access`. They
+        must have a care relationship with its patient, or be a privacy officer of the organization
+        that made the access."""
+        is_own = self._is_auditing and entry.organization == self.our_member
+        is_known = is_own or self.may_know_of(owner_of(access))
+        return is_known and self._without_restricted(access, entry) is not None
+
+    def _without_restricted(self, access: bytes, entry: AccessEntry) -> AccessEntry | None:
+        """Removes the restricted records that the requester may not see from the access log `entry`
+        with the ID `access`. Returns None if none is left. Privacy officers see them all."""
+        if self._is_auditing:
+            return entry
+        if entry.records:
+            records = tuple(each for each in entry.records if not self._permissions.hides(each))
+            return replace_fields(entry, records=records) if records else None
+        hides = partial(self._permissions.hides_category, owner_of(access))
+        return None if any(hides(it.category, it.author) for it in entry.contents) else entry
+
+    def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
+        """Returns whether the requester may see the consent `entry` with the ID `consent`. They may
+        if it names them or this node's organization. A care relationship with the patient suffices
+        too, unless the consent names the restricted category, which hints at sensitive records, and
+        the requester is not a privacy officer."""
+        patient = owner_of(consent)
+        hints = restricted_category(patient) in entry.categories and not self._is_auditing
+        is_named = is_grantee(consent, self._reader, self.our_member)
+        return is_named or (not hints and self.may_know_of(patient))
+
+    def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
+        """Returns whether the requester may see the access request `entry` with the ID `request`:
+        this organization made it, or the requester has a care relationship with its patient."""
+        return entry.organization == self.our_member or self.may_know_of(owner_of(request))
+
+    def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
+        grantee, granted_by = self.party(grantee_of(consent)), self.party(entry.granted_by)
+        return consent_resource(consent, entry, grantee, granted_by, self._at_ms)
+
+    def request(self, request: bytes, entry: RequestEntry) -> Resource:
+        return request_resource(request, entry, self.member(entry.organization))
+
+    def access(self, access: bytes, entry: AccessEntry) -> Resource:
+        has_read = entry.actor == self._reader
+        observer = self.member(entry.organization or self.our_member)
+        return audit_event(
+            access,
+            self._without_restricted(access, entry) or entry,
+            self.party(entry.actor),
+            observer,
+            signer=self.party(entry.signer),
+            dispute=DISPUTE.get(self._state, access),
+            type_of=self._type_of if has_read or self._is_service else lambda _: None,
+        )
+
+    def provenance(
+        self, record: bytes, entry: RecordEntry, resource_type: str, receipt: bytes | None = None
+    ) -> Resource:
+        author = owner_of(record) if entry.organization is None else None
+        party = self.party(author) if author is not None else self.member(entry.organization or "")
+        actor, signer = self.party(entry.actor), self.party(entry.signer)
+        return provenance_resource(record, entry, resource_type, party, actor, signer, receipt)
+
+    def _type_of(self, record: bytes) -> str | None:
+        return None if self._view is None else self._view.visible_type(record)
+
+
+async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
+    """Returns the Consent, AuditEvent or Provenance with this id. Raises `FhirProblem` (404) if it
+    is unknown or hidden, or `ReadError` if access to it is denied or cannot be confirmed."""
+    if resource_type == "Provenance":
+        named = to_provenance(fhir_id)
+        await context.logged([] if named is None else [owner_of(named[0])])
+        context.omitted.raise_if_unavailable()
+        return await _read_provenance(context, fhir_id)
+    if context.requester.is_app:
+        raise unknown()
+    if not await _is_confirmed(context, resource_type):
+        raise _unconfirmed()
+
+    def fetch() -> Resource | None:
+        with context.view(logged_only=False) as view:
+            builder = _ResourceBuilder(context, view.state, view)
+            for each in _named(builder, view.state, resource_type, fhir_id):
+                return each.resource
+        return None
+
+    found = await context.in_search_thread(fetch)
+    if found is None:
+        raise unknown()
+    return _ledger_resource(found)
+
+
+async def _is_confirmed(context: RequestContext, resource_type: str) -> bool:
+    """Returns whether this node is up to date. If not, it may have missed a revoked consent, and
+    must not show the ledger's Consents or AuditEvents. Always True for a privacy officer who reads
+    AuditEvents, because that needs no consent."""
+    if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
+        return True
+    return await context.call.is_current()
+
+
+def _unconfirmed() -> Unavailable:
+    return Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
+
+
+def _ids(query: Query) -> list[str]:
+    return [each for name, value in query.used if name == "_id" for each in value.split(",")]
+
+
+def _has_id(query: Query, fhir_id: Value) -> bool:
+    return all(fhir_id in value.split(",") for name, value in query.used if name == "_id")
+
+
+def _named(
+    builder: _ResourceBuilder, state: EntryReader, resource_type: str, fhir_id: str
+) -> Iterator[_Candidate]:
+    if resource_type == "AuditEvent":
+        access = to_access(fhir_id)
+        logged = None if access is None else ACCESS.get(state, access)
+        if access is not None and logged is not None and builder.may_see_access(access, logged):
+            yield _Candidate(access, builder.access(access, logged))
+        return
+    consent, request = to_consent(fhir_id), to_case(fhir_id)
+    if consent is not None:
+        granted = CONSENT.get(state, consent)
+        if granted is not None and builder.may_see_consent(consent, granted):
+            yield _Candidate(consent, builder.consent(consent, granted))
+    if request is not None:
+        pending = ACCESS_REQUEST.get(state, request)
+        if pending is not None and builder.may_see_request(request, pending):
+            yield _Candidate(request, builder.request(request, pending))
+
+
+def _ledger_resource(resource: Resource) -> LedgerResource:
+    meta = resource["meta"]
+    assert isinstance(meta, dict), "a resource built from the ledger must have meta"
+    updated_ms = to_milliseconds(str(meta["lastUpdated"]))
+    assert updated_ms is not None, "meta.lastUpdated must be a valid instant"
+    return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
+
+
+def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
+    """Returns whether a Consent, AuditEvent or Provenance exists, ignoring permissions."""
+    match resource_type:
+        case "AuditEvent":
+            access = to_access(fhir_id)
+            return access is not None and ACCESS.get(state, access) is not None
+        case "Provenance":
+            named = to_provenance(fhir_id)
+            entry = None if named is None else RECORD.get(state, named[0])
+            return named is not None and entry is not None and named[1] <= entry.version
+        case _:
+            consent, request = to_consent(fhir_id), to_case(fhir_id)
+            if consent is not None:
+                return CONSENT.get(state, consent) is not None
+            return request is not None and ACCESS_REQUEST.get(state, request) is not None
+
+
+def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
+    """Converts the planned write `step`, a POST of a `proposed` Consent, to an access request.
+    Raises `FhirProblem` for any other write of a Consent, AuditEvent or Provenance on the ledger,
+    because only patients grant consent."""
+    expression, request = step.entry.resource_expression, step.entry.request
+    if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
+        raise ledger_only(step.entry.request_expression("method"))
+    submitter = context.gateway.submitter
+    if step.resource.get("status") == "active":
+        raise problem(
+            403,
+            "consent.not_patient",
+            "only the patient can grant consent, using their own key",
+            f"{expression}.status",
+            fix="set the status to proposed to request the patient's consent",
+        )
+    try:
+        pending = to_draft(step.resource, submitter.member, context.gateway.time_zone)
+    except FhirProblem as error:
+        raise error.inside(expression) from None
+    return AccessRequest(
+        new_case_id(pending.patient, submitter.random(16)),
+        pending.purposes,
+        pending.categories,
+        pending.valid_until_ms,
+        None,
+    )
+
+
+def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
+    """Returns the `proposed` Consent that represents a committed access request. Blocking."""
+    with context.call.backend.store.snapshot() as snapshot:
+        state = DecodedState(snapshot)
+        entry = ACCESS_REQUEST.get(state, request.request)
+        assert entry is not None, "a committed access request is missing from the state"
+        return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
+
+
+async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
+    """Returns a page of Consents, AuditEvents or Provenances that match `query`. `position` is
+    where the previous page ended, or None for the first page."""
+    _check_simple(query)
+    _check_audit(context, query)
+    query, tip_ms = await with_merged(context, query), context.gateway.submitter.tip_ms()
+    is_provenance = query.type == "Provenance"
+    candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
+    candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
+    _check_bounded(candidates)
+    built = {each.key: each.resource for each in candidates}
+    for _ in range(ATTEMPTS_MAX):
+        opened, denials = await opened_for(context, scope_of(query))
+        stored = await _stored(context, query)
+        if context.omitted.unconfirmed and not (candidates or stored or is_provenance):
+            raise _unconfirmed()
+        listed = partial(_page, candidates, stored, query, position, tip_ms)
+        found = await context.in_search_thread(listed)
+        records = [each[:-1] for each in found.matches if each not in built]
+        if (page := await read_page(context, records, opened)) is not None:
+            break
+    else:
+        raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+    resources = []
+    for key in found.matches:
+        if key in built and is_provenance:
+            resources.append((await _read_provenance(context, str(built[key]["id"]))).resource)
+        elif key in built:
+            resources.append(built[key])
+        elif key[:-1] in page:
+            convert = partial(to_response_resource, context.gateway, page[key[:-1]])
+            resources.append(await context.in_thread(convert))
+    # An empty list must not suggest that the patient has no advance directive.
+    return LedgerFound(found, tuple(resources), denials if query.type == "Consent" else ())
+
+
+async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
+    """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
+    ordinary records. An access is logged only if the caller can see such a record.
+
+    These results are later merged with resources built from the ledger. A zero byte is appended to
+    each record id, so that the two kinds of id cannot collide.
+    """
+
+    def has_any() -> bool:
+        named = (it for it in query.criteria if isinstance(it, Filter) and it.parameter.compartment)
+        wanted = Query(query.type, tuple(named), count=1, total="none")
+        with context.view(logged_only=False) as view:
+            return patient_searches.may_search(context, view, query) and bool(
+                view.find(wanted).matches
+            )
+
+    def fetch() -> list[SearchItem]:
+        with logged.view() as view:
+            records = view.find(_unpaged(query)).matches
+            versions = {each: RECORD.get(view.state, each) for each in records}
+        _check_bounded(records)
+        owners = _NO_OWNER, _NO_OWNER
+        return [
+            SearchItem(key + b"\0", it.version, *owners, it.timestamp_ms, entry, record_id(key))
+            for key, entry in context.gateway.record_index.entries(records, query.type).items()
+            if (it := versions[key]) is not None
+        ]
+
+    if not await context.in_search_thread(has_any):
+        return []
+    logged = await context.logged(await patient_searches.named(context, [query]))
+    if logged.searchable is None:
+        await context.confirm_consents()
+    return await context.in_search_thread(fetch)
+
+
+def _unpaged(query: Query) -> Query:
+    return Query(query.type, query.criteria, count=LEDGER_SCAN_MAX + 1, total="none")
+
+
+async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
+    """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
+    node may be out of date, returns an empty list and adds a warning. An error would also hide the
+    Consents that clients stored as ordinary records, such as advance directives."""
+    if context.requester.is_app:
+        return []
+    if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
+        if not await context.call.backend.confirm_current():
+            context.omitted.undecided = True
+            return []
+    elif not await _is_confirmed(context, query.type):
+        context.omitted.unconfirmed = True
+        return []
+
+    def fetch() -> list[_Candidate]:
+        with context.view(logged_only=False) as view:
+            if query.type == "Consent":
+                patient_searches.check_names_patient(context, view, query)
+            builder = _ResourceBuilder(context, view.state, view)
+            return list(islice(_candidates(builder, view, query), LEDGER_SCAN_MAX + 1))
+
+    return await context.in_search_thread(fetch)
+
+
+def _check_simple(query: Query) -> None:
+    """Raises `FhirProblem` (400) for a chain, `_has`, `_revinclude` or `_include:iterate`, which
+    Consent, AuditEvent and Provenance searches do not support."""
+    text = "only _include without :iterate is supported for this type"
+    if any(each.iterate for each in query.includes):
+        raise _unsupported(text, "_include:iterate")
+    if query.revincludes:
+        raise _unsupported(text, "_revinclude")
+    for each in query.criteria:
+        if isinstance(each, Chain | Has):
+            text = "chained and reverse chained parameters are not supported for this type"
+            raise _unsupported(text, each.parameter.name)
+
+
+def _unsupported(text: str, parameter: str) -> FhirProblem:
+    return problem(400, "search.unsupported", text, f"http.{parameter}", code="not-supported")
+
+
+def _check_bounded(candidates: Sequence[object]) -> None:
+    if len(candidates) > LEDGER_SCAN_MAX:
+        raise problem(
+            403,
+            "search.too_many",
+            f"the search would examine more than {LEDGER_SCAN_MAX} resources",
+            "http.patient",
+            code="too-costly",
+            fix="add the patient parameter or, for AuditEvent, a shorter date range",
+        )
+
+
+def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
+    if ids := _ids(query):
+        for fhir_id in dict.fromkeys(ids):
+            yield from _named(builder, view.state, query.type, fhir_id)
+        return
+    owners: tuple[bytes, ...] = scope_of(query).owners or (b"",)
+    if owners == (b"",) and query.type == "AuditEvent":
+        yield from _staff_accesses(builder, view, query)
+        return
+    for owner in owners:
+        if query.type == "AuditEvent":
+            yield from _accesses(builder, view, owner, query)
+        else:
+            yield from _consents(builder, view, owner)
+
+
+def _accesses(
+    builder: _ResourceBuilder, view: View, owner: bytes, query: Query
+) -> Iterator[_Candidate]:
+    """Yields an AuditEvent for each access to the records of `owner` that is in the query's date
+    range and that the requester may see. Hidden accesses do not count toward the limit on scanned
+    resources, so they can neither cut the list short nor be revealed by an error."""
+    from_ms, until_ms = _time_of(query)
+    period, after = Period(from_ms, ALWAYS.end_ms if until_ms is None else max(0, until_ms)), b""
+    while found := patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX, after, period):
+        for access, entry in found:
+            if builder.may_see_access(access, entry):
+                yield _Candidate(access, builder.access(access, entry))
+        after = found[-1][0]
+        if not builder.may_list_accesses(owner):
+            return
+
+
+def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
+    """Yields a Consent for each consent and access request of the patient `owner` that the
+    requester may see. An empty `owner` means all patients. `view` supplies the ledger state."""
+    for key, raw in view.state.scan(CONSENT.prefix + owner):
+        consent, granted = key.removeprefix(CONSENT.prefix), CONSENT.decode(raw)
+        if builder.may_see_consent(consent, granted):
+            yield _Candidate(consent, builder.consent(consent, granted))
+    for key, raw in view.state.scan(ACCESS_REQUEST.prefix + owner):
+        request, pending = key.removeprefix(ACCESS_REQUEST.prefix), ACCESS_REQUEST.decode(raw)
+        if builder.may_see_request(request, pending):
+            yield _Candidate(request, builder.request(request, pending))
+
+
+def _check_audit(context: RequestContext, query: Query) -> None:
+    """Raises `FhirProblem` if anyone but a privacy officer searches all patients' AuditEvents."""
+    named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
+    if query.type != "AuditEvent" or named or context.call.may(Scope.LEDGER_AUDIT):
+        return
+    raise problem(
+        403,
+        "search.no_patient",
+        "only a privacy officer may search accesses across all patients",
+        "http.patient",
+        code="required",
+        fix="add the patient parameter",
+    )
+
+
+def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
+    """Yields an AuditEvent for each access by this organization's staff in the query's dates."""
+    from_ms, until_ms = _time_of(query)
+    following: int | None = 0
+    while following is not None:
+        page = task_queries.staff_accesses(
+            view.state,
+            builder.our_member,
+            LEDGER_SCAN_MAX,
+            from_ms=from_ms,
+            until_ms=until_ms,
+            first=following,
+        )
+        for access, entry in page.accesses:
+            yield _Candidate(access, builder.access(access, entry))
+        following = page.following
+
+
+def _time_of(query: Query) -> tuple[int, int | None]:
+    """Returns the half-open range of `AuditEvent.recorded` (UTC ms) that the query can match."""
+    from_ms, until_ms = 0, OPEN_HIGH_MS
+    for each in query.criteria:
+        if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
+            continue
+        for operand in each.operands:
+            assert isinstance(operand, DateOperand), "a date parameter must have date operands"
+            if operand.prefix in {"eq", "ap", "ge", "gt", "sa"}:
+                from_ms = max(from_ms, operand.range.low)
+            if operand.prefix in {"eq", "ap", "le", "lt", "eb"}:
+                until_ms = min(until_ms, operand.range.high)
+    return from_ms, None if until_ms == OPEN_HIGH_MS else until_ms
+
+
+def _page(
+    candidates: Sequence[_Candidate],
+    stored: Sequence[SearchItem],
+    query: Query,
+    position: Position | None,
+    tip_ms: int,
+) -> SearchResult:
+    """Returns the sorted page of search results after `position`, from two sources: those of the
+    ledger's `candidates` that match `query`, and the `stored` records, which are known to match. A
+    new search covers versions up to `tip_ms`, the latest block time."""
+    # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
+    rest = tuple(each for each in query.criteria if not _is_id(each))
+    query = replace(query, criteria=rest)
+    listings, extractor = [], Extractor()
+    for each in candidates:
+        built = _ledger_resource(each.resource)
+        listings.append(
+            SearchItem(
+                each.key,
+                built.version,
+                _NO_OWNER,
+                _NO_OWNER,
+                built.updated_ms,
+                extractor.entry(each.resource),
+                str(each.resource["id"]),
+            )
+        )
+    if stored:
+        matches = set(find_among(listings, _unpaged(query), None).matches)
+        listings = [*stored, *(each for each in listings if each.record in matches)]
+        query = replace(query, criteria=())
+    return find_among(listings, query, position, tip_ms)
+
+
+def _is_id(criterion: Criterion) -> bool:
+    return isinstance(criterion, Filter) and criterion.parameter is ID and not criterion.modifier
+
+
+async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResource:
+    named = to_provenance(fhir_id)
+    if named is None:
+        raise unknown()
+    record, version = named
+    state = context.call.backend.store.state
+    entry = await context.in_thread(lambda: queries.record_version(state, record, version))
+    if entry is None:
+        raise unknown()
+    resource_type = await _type_for(context, record)
+    receipt = await context.call.backend.receipt(entry.transaction)
+    built_resource = await context.in_thread(
+        lambda: _build(
+            context, lambda builder: builder.provenance(record, entry, resource_type, receipt)
+        )
+    )
+    return _ledger_resource(built_resource)
+
+
+async def _type_for(context: RequestContext, record: bytes) -> str:
+    """Returns a record's resource type. If the record is not indexed, decrypts it and logs the
+    access. Raises a `ReadError`, such as `Denied`, if the caller cannot read it."""
+    decision = await context.gateway.reader.decision(context.requester, record)
+    if decision is not None and not decision.permit:
+        raise Erased if decision.why == "scope.erased" else Denied(decision)
+    record_index = context.gateway.record_index
+    known = await context.in_thread(lambda: record_index.type_of(record))
+    if known is not None:
+        return known
+    await index_opened(context, await context.gateway.reader.open(context.requester, [record]))
+    found = await context.in_thread(lambda: record_index.type_of(record))
+    if found is None:
+        raise unknown()
+    return found
+
+
+def _build(context: RequestContext, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
+    with context.call.backend.store.snapshot() as snapshot:
+        return work(_ResourceBuilder(context, DecodedState(snapshot)))
+
+
+async def _find_provenance(context: RequestContext, query: Query) -> list[_Candidate]:
+    records = await _targets(context, query)
+    context = await context.logged({*map(owner_of, records)})
+    return await context.in_search_thread(lambda: _provenances(context, records))
+
+
+async def _targets(context: RequestContext, query: Query) -> list[bytes]:
+    """Returns the ids of the records whose Provenance the query asks for. Raises `FhirProblem` if
+    the query has no `target`, `patient` or `_id` parameter."""
+    named = [found[0] for found in map(to_provenance, _ids(query)) if found is not None]
+    for criterion in query.criteria:
+        if isinstance(criterion, Filter) and criterion.parameter.name == "target":
+            for operand in criterion.operands:
+                if isinstance(operand, ReferenceOperand):
+                    record = to_record(operand.name)
+                    named += [] if record is None else [record]
+    owners = scope_of(query).owners
+    if not owners and not any(
+        isinstance(each, Filter) and each.parameter.name in {"_id", "target"}
+        for each in query.criteria
+    ):
+        raise problem(
+            400,
+            "search.no_target",
+            "a Provenance search must say which resources it is about",
+            "http.target",
+            code="required",
+            fix="add the target, patient or _id parameter",
+        )
+    for owner in owners:
+        try:
+            await open_missing(context, owner)
+        except ReadError:
+            continue
+        named += await context.in_search_thread(partial(_visible_records, context, owner))
+    return list(dict.fromkeys(named))
+
+
+def _visible_records(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
+    with context.view(logged_only=False) as view:
+        return view.everything(owner, None, ())
+
+
+def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Candidate]:
+    """Returns a Provenance for each version of those `records` that are indexed and visible.
+    Transaction receipts are added later, only to the Provenances on the returned page."""
+    found: list[_Candidate] = []
+    with context.view() as view:
+        builder = _ResourceBuilder(context, view.state, view)
+        for record in records:
+            resource_type = view.visible_type(record)
+            if resource_type is None:
+                continue
+            for entry in queries.record_versions(view.state, record, LEDGER_SCAN_MAX + 1):
+                key = record + entry.version.to_bytes(4, "big")
+                built_resource = builder.provenance(record, entry, resource_type)
+                found.append(_Candidate(key, built_resource))
+    return found
+
+
+async def provenance_of(context: RequestContext, query: Query, page: Page) -> list[Resource]:
+    """Returns a Provenance for each result on `page`, if `_revinclude` asks for them."""
+    wanted = any(each.source == "Provenance" for each in query.revincludes)
+    if not wanted or not context.may("r", "Provenance"):
+        return []
+    types = await context.in_thread(lambda: context.gateway.record_index.known(page.found.included))
+    shown = (*page.found.matches, *(each for each in types if types[each].type != "Provenance"))
+    return [await _provenance_with_receipt(context, page.opened[each]) for each in shown]
+
+
+async def _provenance_with_receipt(context: RequestContext, opened: Opened) -> Resource:
+    receipt = await context.call.backend.receipt(opened.entry.transaction)
+
+    def make(builder: _ResourceBuilder) -> Resource:
+        resource_type = str(resource_of(opened)["resourceType"])
+        return builder.provenance(opened.record, opened.entry, resource_type, receipt)
+
+    return await context.in_thread(lambda: _build(context, make))

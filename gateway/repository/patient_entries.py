@@ -1,0 +1,320 @@
+"""Assigns pseudonyms to the Patients in a transaction, and checks their identities.
+
+A write is rejected with 409 if it would mix two people's records: if it pairs a known patient
+number with another person's details, or its update or condition matches another person's Patient.
+"""
+
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from chain.transaction import APPROVALS_MAX
+from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER
+from gateway.fhir.bundles import Entry, Resource
+from gateway.fhir.categories import tagged_category
+from gateway.fhir.demographics import (
+    DETAILS,
+    Demographics,
+    contradictions,
+    demographics_of,
+    format_number,
+)
+from gateway.fhir.identity import record_id, to_record
+from gateway.fhir.outcome import FhirProblem, Issue, problem
+from gateway.fhir.ownership import subjects
+from gateway.fhir.planning import Lookup, Step
+from gateway.fhir.references import conditional
+from gateway.fhir.search.operands import split, unescape
+from gateway.fhir.search.query import decode_pairs
+from gateway.http.fhir.context import Caller
+from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
+from gateway.records.writing import NewPatient
+from ledger import queries
+from ledger.access.decision import target_of
+from ledger.identity.persons import has_keys, same_person, survivor
+from ledger.ids import emergency_summary, owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.state import decoded
+from node.backend import Busy
+
+_KNOWN_NUMBER: Final = (
+    "another patient has this patient number and differs in the listed elements",
+    "correct the number; if they are the same person, correct the existing Patient first",
+)
+_OVERWRITTEN: Final = (
+    "this update would turn the Patient into a different person",
+    f"send all of the Patient's details; to correct them, add the header {CORRECTION_HEADER}: true",
+)
+_NO_CORRECTION: Final = (
+    "this correction would replace every detail, or take another patient's number or details",
+    "check the number; to merge two patients, correct one detail at a time with only If-Match",
+)
+_MATCHED_ANOTHER: Final = (
+    "the condition matches a different person, who differs in the listed elements",
+    "use a patient number that identifies this patient as the condition, or omit the condition",
+)
+
+
+class PatientEntries:
+    """Matches the Patients in one FHIR transaction to known patients, and assigns their pseudonyms.
+    Its `new` attribute lists the patients who must be registered on the ledger."""
+
+    def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
+        self.new: list[NewPatient] = []
+        self._demo_wallets = context.prefer.demo_wallet
+        self._random_for = context.random_for
+        self._may_update = context.may("u", "Patient")
+        self._is_service = context.is_service
+        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers and any(
+            each.request and (each.request.if_none_exist or each.request.query) for each in entries
+        )
+        self._gateway = gateway = context.gateway
+        self._state = decoded(gateway.submitter.backend.store.state)
+        self._at_ms = gateway.submitter.next_block_ms()
+        self._people = {
+            each.index: found
+            for each in entries
+            if each.resource is not None
+            and (found := demographics_of(each.resource, self._at_ms)) is not None
+        }
+        self._entries_by_number: dict[str, list[int]] = {}
+        for index, person in self._people.items():
+            for number in person.numbers:
+                self._entries_by_number.setdefault(number, []).append(index)
+        self._matched: dict[bytes, set[Demographics]] = {}
+        self._pseudonyms: dict[int, bytes] = {}
+        self._new: set[bytes] = set()
+        self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
+        """The (pseudonym, demographics) of each Patient processed so far, by patient number."""
+
+    @property
+    def people(self) -> Sequence[Demographics]:
+        """The demographics of every Patient in the FHIR transaction bundle."""
+        return tuple(self._people.values())
+
+    def person(self, owner: bytes) -> bytes | None:
+        if queries.organization_of_owner(self._state, owner) is not None:
+            return None
+        self._gateway.known_patients.check_moved(self._state, owner)
+        return survivor(self._state, owner)
+
+    def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
+        number = format_number(system, value)
+        known = self._gateway.known_patients.holders(number)
+        if known is None:
+            return None
+        return (*known, *self._entries_by_number.get(number, ()))
+
+    def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
+        person, known = demographics_of(patient, self._at_ms), self._gateway.known_patients
+        if person is None:
+            return ()
+        numbers = known.numbers(person)
+        sent = [index for each in numbers for index in self._entries_by_number.get(each, ())]
+        holders = [holder for each in numbers for holder in known.holders(each) or ()]
+        try:
+            known.recognize(person)
+            is_other = any(contradictions(person, self._people[each]) for each in sent)
+        except AnotherPerson:
+            is_other = True
+        if is_other:
+            text = "the document's Patient has another person's patient number"
+            fix = "correct the document, or the Patient on this server"
+            raise problem(409, CONTRADICTED, text, entry.resource_expression, fix=fix)
+        return (*holders, *sent)
+
+    def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
+        """Looks for a stored Patient resource that describes the same person as a bundle entry, in
+        the category that the entry would go to. Returns its id and whether the entry may replace
+        it, or None if there is none."""
+        person = self._people[entry.index]
+        try:
+            records = self._gateway.known_patients.records_of(person)
+        except AnotherPerson as other:
+            raise _conflict(entry, other, *_KNOWN_NUMBER) from None
+        for record in records:
+            patient, target = owner_of(record), target_of(self._state, record)
+            if target is None or is_record_erased(self._state, record):
+                continue
+            wanted = tagged_category(patient, entry.resource or {})
+            usual = wanted is None and target.category != emergency_summary(patient)
+            if usual or wanted == target.category:
+                known, request = self._gateway.known_patients, entry.request
+                # A Patient left without details would accept anyone who reuses the number.
+                is_conditional = request is not None and request.if_none_exist is not None
+                replaces = not is_conditional or known.identifies(record, person)
+                replaces = replaces and not known.says_less(record, person)
+                return record_id(record), self._may_update and replaces
+        if self._is_repeatable:
+            # The bundle's conditions may match what an earlier request stored for this Patient.
+            random, writer = self._random_for(entry), self._gateway.writer
+            patient = writer.new_patient(random, demo_wallet=self._demo_wallets).principal
+            for record, _ in self._gateway.vault.patients_of(patient):
+                return record_id(record), False
+        return None
+
+    def assign(self, entry: Entry) -> bytes:
+        """Returns the pseudonym for an entry's Patient: the known patient's, or a new one."""
+        person = self._people[entry.index]
+        numbers = self._gateway.known_patients.numbers(person)
+        before = [each for number in numbers for each in self._numbered.get(number, ())]
+        try:
+            patient = self._gateway.known_patients.recognize(person, before)
+        except AnotherPerson as other:
+            raise _conflict(entry, other, *_KNOWN_NUMBER) from None
+        if patient is None:
+            # Each demo wallet co-signs the transaction.
+            demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
+            new = self._gateway.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
+            patient = new.principal
+            if queries.principal(self._state, patient) is None:  # A retry finds it registered.
+                self.new.append(new)
+                self._new.add(patient)
+        elif patient not in self._new:
+            self._check_numbers(entry, patient)
+        for number in numbers:
+            self._numbered.setdefault(number, {})[patient, person] = None
+        self._pseudonyms[entry.index] = patient
+        return patient
+
+    def pseudonym(self, index: int) -> bytes:
+        """Returns the pseudonym already assigned to the Patient in the bundle entry at `index`."""
+        return self._pseudonyms[index]
+
+    def is_new(self, patient: bytes) -> bool:
+        """Returns whether this transaction registers the patient."""
+        return patient in self._new
+
+    def check_update(self, step: Step, record: bytes, version: int) -> None:
+        """Raises `FhirProblem` (409) if the update `step` would turn the Patient stored in
+        `version` of `record` into a different person."""
+        person = self._people.get(step.entry.index)
+        if person is None:
+            return
+        known = self._gateway.vault.entry(record)
+        if known is None or known.version != version:
+            raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
+        request = step.entry.request
+        assert request is not None, "a validated bundle entry must have a request"
+        patients = self._gateway.known_patients
+        changes_max = len(DETAILS) if request.correction else int(request.if_match is not None)
+        numbers = patients.numbers(person)
+        more = (it for it in self.people if it is not person and numbers.isdisjoint(it.numbers))
+        advice = _NO_CORRECTION if request.correction else _OVERWRITTEN
+        try:
+            patients.check_matches_record(record, person, changes_max)
+            advice = _NO_CORRECTION
+            if request.correction or request.if_match is None:
+                patients.check_stays_apart(known, person, more, is_correction=request.correction)
+        except AnotherPerson as other:
+            raise _conflict(step.entry, other, *advice) from None
+        if request.query is not None:
+            self._check_holds_number(step.entry, record)
+        self._check_bundle_agrees(step.entry, record)
+        self._check_numbers(step.entry, owner_of(record))
+
+    def _check_numbers(self, entry: Entry, patient: bytes) -> None:
+        """Raises `FhirProblem` (403) if a human caller adds a patient number to a patient who has
+        their own keys, or removes that patient's last number. Adding someone else's number would
+        let the patient decrypt that person's records."""
+        ids, known = same_person(self._state, patient), self._gateway.known_patients
+        if self._is_service or not any(has_keys(self._state, each) for each in ids):
+            return
+        stored = (person for each in ids for _, person in self._gateway.vault.patients_of(each))
+        before = {number for person in stored for number in known.numbers(person)}
+        after = known.numbers(self._people[entry.index])
+        if after - before or (before and not after):
+            text = "staff cannot add a number to a patient who has keys, or remove the last one"
+            fix = "change the number in the hospital's admission system, or propose a merge"
+            where = f"{entry.resource_expression}.identifier"
+            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
+
+    def check_found(self, step: Step) -> None:
+        """Raises `FhirProblem` (409) if a conditional create of a Patient matched a different
+        person. Otherwise the rest of the bundle would be stored in that person's records."""
+        person = self._people.get(step.entry.index)
+        record = None if step.id is None else to_record(step.id)
+        if person is None or record is None:
+            return
+        try:
+            self._gateway.known_patients.check_matches_record(record, person)
+        except AnotherPerson as other:
+            raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
+        self._check_holds_number(step.entry, record)
+        self._check_bundle_agrees(step.entry, record)
+
+    def _check_holds_number(self, entry: Entry, record: bytes) -> None:
+        """Raises `FhirProblem` (409) if a conditional write of a Patient matched `record`, but the
+        patient numbers in the entry belong to a different known patient."""
+        known = self._gateway.known_patients
+        numbers = known.numbers(self._people[entry.index])
+        holders = {holder for each in numbers for holder in known.holders(each) or ()}
+        if holders and self.person(owner_of(record)) not in holders:
+            raise _conflict(entry, AnotherPerson(("identifier",)), *_MATCHED_ANOTHER)
+
+    def _check_bundle_agrees(self, entry: Entry, record: bytes) -> None:
+        """Raises `FhirProblem` (409) if the Patient in `entry` and a different person earlier in
+        the bundle both match the stored Patient `record`, as can happen if it has few details."""
+        person, earlier = self._people[entry.index], self._matched.setdefault(record, set())
+        if differing := contradictions(person, *earlier):
+            raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
+        earlier.add(person)
+
+    def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
+        """Raises `FhirProblem` (412) if `entry` refers to its patient by a search on anything but a
+        patient number, such as a name. `found` maps each search to the ids that it matched."""
+        for each in subjects(entry.resource or {}):
+            condition = conditional(each.reference)
+            matches = () if condition is None else found.get(Lookup(*condition), ())
+            record = to_record(matches[0]) if len(matches) == 1 else None
+            if condition is None or record is None or self._proves(condition[1], record):
+                continue
+            raise problem(
+                412,
+                "reference.not_identifying",
+                "the conditional reference does not identify a patient",
+                f"{entry.resource_expression}.{each.expression.partition('.')[2]}",
+                fix=(
+                    "refer to the patient by id, or by patient number as "
+                    "Patient?identifier=system|value"
+                ),
+            )
+
+    def _proves(self, query: str, record: bytes) -> bool:
+        return self._gateway.known_patients.has_number(record, _number_in(query))
+
+
+def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entry]:
+    """Marks a request's Patient updates as deliberate corrections of the person's details, if its
+    `Medlock-Correction` header is `true`. Only updates that select the Patient by id or patient
+    number are marked. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
+    declared = context.headers.get(CORRECTION_HEADER, "false")
+    if declared not in {"true", "false"}:
+        text, where = f"{CORRECTION_HEADER} must be true or false", "http.medlock-correction"
+        raise problem(400, "http.correction", text, where, code="value")
+
+    def marked(entry: Entry) -> Entry:
+        request = entry.request
+        if request is None or request.type != "Patient" or request.method not in {"PUT", "PATCH"}:
+            return entry
+        if request.query and not context.gateway.known_patients.holders(_number_in(request.query)):
+            return entry
+        return replace(entry, request=replace(request, correction=True))
+
+    return list(map(marked, entries)) if declared == "true" else entries
+
+
+def _number_in(query: str) -> str:
+    """Returns the patient number if the query string searches by nothing else, or `""`."""
+    match decode_pairs(query):
+        case [("identifier", text)] if len(split(text, ",")) == 1:
+            system, _, value = unescape(text).partition("|")
+            return format_number(system, value)
+        case _:
+            return ""
+
+
+def _conflict(entry: Entry, other: AnotherPerson, text: str, fix: str) -> FhirProblem:
+    places = tuple(f"{entry.resource_expression}.{each}" for each in other.elements)
+    expression = places or (entry.resource_expression,)
+    return FhirProblem(409, Issue("conflict", CONTRADICTED, text, expression, fix))

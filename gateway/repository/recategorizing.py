@@ -1,0 +1,176 @@
+"""Moves stored records to another category when a write, such as adding a label, requires it.
+
+A record changes its category with a new version. When it becomes restricted, its earlier versions
+are resealed too, because other hospitals may already hold the keys that open them.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from gateway.core.errors import Erased
+from gateway.fhir.categories import parts_of
+from gateway.fhir.identity import record_id
+from gateway.fhir.planning import Step
+from gateway.fhir.search.extract import SECURITY_CONTEXT
+from gateway.gateway import Gateway
+from gateway.http.fhir.context import Caller
+from gateway.records.reading import Opened
+from gateway.records.writing import Destination, Draft
+from gateway.repository import client_ids
+from gateway.repository.resources import still_cited
+from ledger import queries
+from ledger.access.decision import is_restricted, target_of
+from ledger.identity.persons import same_person
+from ledger.ids import emergency_summary, owner_of, restricted_category
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import is_erased, scope_of
+from ledger.schema.record import RECORD
+from ledger.state import DecodedState, decoded
+
+_FOLLOWERS: Final = (
+    ("Binary", SECURITY_CONTEXT),
+    ("Provenance", "target"),
+    ("Provenance", "entity"),
+    ("AuditEvent", "entity"),
+)
+"""The resources that are restricted along with a record that they refer to, as (resource type,
+search parameter for that reference)."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredRecords:
+    """Looks up stored records, to help choose a write's category. All methods are blocking."""
+
+    gateway: Gateway
+    state: DecodedState
+    earlier: Mapping[client_ids.Name, list[bytes]] = field(default_factory=dict)
+    """Maps each new resource's (type, client-assigned id) to the deleted records that had it."""
+
+    def category(self, record: bytes) -> bytes | None:
+        target = target_of(self.state, record)
+        general = self.gateway.writer.general_category(self.state, owner_of(record))
+        return None if target is None or target.category == general else target.category
+
+    def summary(self, owner: bytes) -> bytes | None:
+        category = emergency_summary(owner)
+        return None if is_erased(scope_of(self.state, owner), category) else category
+
+    def is_organization(self, owner: bytes) -> bool:
+        return queries.organization_of_owner(self.state, owner) is not None
+
+    def was_restricted(self, step: Step) -> bool:
+        name = step.entry.request and step.entry.request.new_client_id
+        earlier = self.earlier.get((step.type, name), ()) if name else ()
+        return any(is_restricted(self.state, each) for each in earlier)
+
+    def drug_codes(self, record: bytes) -> set[str]:
+        entries = self.gateway.record_index.entries([record], "Medication").values()
+        return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
+
+    def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
+        """Yields (record, version) for each unrestricted version of each of `records`."""
+        for record in records:
+            last = queries.record(self.state, record)
+            for each in queries.record_versions(self.state, record, last.version) if last else ():
+                if each.content and each.content.category != restricted_category(owner_of(record)):
+                    yield record, each.version
+
+    def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yields (dependent record, record) for each stored resource that must become restricted
+        along with one of `records`: a Binary whose securityContext is the record, or a Provenance
+        or AuditEvent about it. If a resource has too many references to index, it is assumed to
+        refer to every one of `records`."""
+        owners = {one for each in records for one in same_person(self.state, owner_of(each))}
+        siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
+        for kind, name in _FOLLOWERS:
+            for follower, entry in self.gateway.record_index.entries(siblings, kind).items():
+                named = {it for _, it in entry.references.get(name, ())}
+                for record in records:
+                    if record_id(record) in named or name in entry.cut:
+                        yield follower, record
+
+    def can_follow(self, part: bytes, record: bytes) -> bool:
+        """Returns whether the record `part`, such as an attached Binary, can move to the category
+        of `record`. That requires that this organization wrote `part`, that it is not deleted, and
+        that both are about the same patient."""
+        entry = queries.record(self.state, part)
+        return (
+            entry is not None
+            and not entry.retracted
+            and entry.organization == self.gateway.submitter.member
+            and owner_of(part) in same_person(self.state, owner_of(record))
+        )
+
+
+class Moves:
+    """The stored records that a write forces into another category. They move in the write's own
+    transaction. `written` maps each record in the write to its destination and content."""
+
+    def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
+        self._context, self._written = context, written
+        self._stored = StoredRecords(
+            context.gateway, decoded(context.gateway.submitter.backend.store.state)
+        )
+        self.moving: list[tuple[Destination, Opened]] = []
+
+    async def prepare(self) -> None:
+        """Decrypts the stored record versions that must be encrypted again for another category.
+        This is authorized and logged like any other read, and can raise `ReadError`."""
+        if hidden := dict(self._written_to(restricted_category)):
+            await self._read(restricted_category, self._stored.versions(hidden))
+            await self._read(restricted_category, self._restricted_parts())
+        if any(self._written_to(emergency_summary)):
+            await self._read(emergency_summary, self._summary_drugs())
+
+    def add_to(self, draft: Draft) -> None:
+        """Adds the category changes to `draft`, a transaction that already has the write that
+        caused them. Blocking."""
+        state = self._stored.state
+        for to, each in self.moving:
+            current = queries.record(state, each.record)
+            if each.record not in self._written and current == each.entry:
+                draft.amend(to, each.record, each.entry.version + 1, each.content)
+        for to, each in self.moving:
+            is_hidden = to.category == restricted_category(to.owner)
+            if is_hidden and not is_held(state, to.owner, each.name.category):
+                content = still_cited(self._context.gateway, each, each.content)
+                draft.builder.reseal(each.record, each.entry, content, draft.key(to))
+
+    def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
+        for record, (to, content) in self._written.items():
+            if to.category == category(to.owner):
+                yield record, content
+
+    def _restricted_parts(self) -> Iterator[tuple[bytes, int]]:
+        stored, earlier = self._stored, [(it.record, it.content) for _, it in self.moving]
+        contents = (*self._written_to(restricted_category), *earlier)
+        pairs = {(part, record) for record, content in contents for part in parts_of(content)}
+        seen, moved = set(self._written), set(dict(earlier))
+        while pairs or moved:
+            pairs.update(stored.followers_of(moved))
+            parts = {part for part, record in pairs if stored.can_follow(part, record)} - seen
+            versions = list(stored.versions(sorted(parts)))
+            yield from versions
+            seen |= parts
+            pairs, moved = set(), set(dict(versions))
+
+    def _summary_drugs(self) -> Iterator[tuple[bytes, None]]:
+        stored, taken = self._stored, {*self._written, *(it.record for _, it in self.moving)}
+        for record, content in self._written_to(emergency_summary):
+            for part, kind in parts_of(content).items():
+                is_free = kind == "Medication" and part not in taken
+                if is_free and stored.can_follow(part, record) and stored.category(part) is None:
+                    yield part, None
+
+    async def _read(
+        self, category: Callable[[bytes], bytes], versions: Iterator[tuple[bytes, int | None]]
+    ) -> None:
+        context = self._context
+        wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
+        for each in await context.read(wanted) if wanted else ():
+            if isinstance(each, Opened):
+                owner = owner_of(each.record)
+                self.moving.append((Destination(owner, category(owner)), each))
+            elif not isinstance(each, Erased):
+                raise each

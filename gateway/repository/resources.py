@@ -1,0 +1,159 @@
+"""Converts decrypted records to FHIR resources with the server's id, version and timestamp.
+
+A CarePlan includes the patient's response from the ledger. Only a reader who can decrypt the plan
+can work out which response belongs to it.
+"""
+
+from typing import Final, Literal
+
+from chain.errors import InvalidMessage
+from client.crypto.content import content_id_of, reference_of
+from client.fhir_json import Value, canonical, parse
+from gateway.core.errors import Unreadable
+from gateway.fhir.careplans import (
+    citations,
+    is_same_plan,
+    with_answer,
+    with_citation,
+    without_ledger_extensions,
+)
+from gateway.fhir.identity import record_id
+from gateway.fhir.meta import with_server_elements
+from gateway.fhir.names import Member, Party, Principal, source_of
+from gateway.fhir.narrative import sanitize
+from gateway.fhir.patient_links import with_links
+from gateway.gateway import Gateway
+from gateway.records.reading import Opened
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.identity.persons import links_of
+from ledger.ids import owner_of
+from ledger.schema.care import CARE_PLAN, CarePlanEntry
+from ledger.state import StateReader, decoded
+
+Resource = dict[str, Value]
+
+_Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
+_KINDS: Final[dict[str, _Kind]] = {
+    "clinician": "clinician",
+    "patient": "patient",
+    "proxy": "proxy",
+    "device": "device",
+    "service": "service",
+    "app": "service",
+}
+
+
+class Parties:
+    """Looks up the members and principals that resources refer to, and caches the results."""
+
+    def __init__(self, state: StateReader) -> None:
+        self._state = state
+        self._known: dict[bytes, Party] = {}
+
+    def party(self, named: bytes) -> Party:
+        if named not in self._known:
+            member = queries.organization_of_owner(self._state, named)
+            if member is not None:
+                self._known[named] = self.member(member)
+            else:
+                found = queries.principal(self._state, named)
+                kind = "other" if found is None else _KINDS.get(found.kind, "other")
+                self._known[named] = Principal(named, kind)
+        return self._known[named]
+
+    def member(self, member: str) -> Member:
+        found = queries.organization(self._state, member)
+        return Member(member, "" if found is None else found.name)
+
+
+def resource_of(opened: Opened) -> Resource:
+    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR."""
+    try:
+        value = parse(opened.content)
+    except InvalidMessage as error:
+        raise Unreadable(error.code) from None
+    if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
+        raise Unreadable("fhir.not_a_resource")
+    # The name "div" can also be written with escapes such as \u0064.
+    if b'"div"' in opened.content or b"\\u" in opened.content:
+        value = {name: sanitize(each) for name, each in value.items()}
+    entry = opened.entry
+    source = source_of(entry.organization, entry.actor)
+    return with_server_elements(
+        value, record_id(opened.record), entry.version, entry.timestamp_ms, source
+    )
+
+
+def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
+    """Parses a decrypted record and adds ledger data: the patient's response to a CarePlan, or a
+    Patient's links to merged patients. Does blocking I/O."""
+    resource = resource_of(opened)
+    if resource["resourceType"] == "Patient":
+        chain = decoded(gateway.submitter.backend.store.state)
+        return with_links(resource, links_of(chain, owner_of(opened.record)))
+    if resource["resourceType"] != "CarePlan":
+        return resource
+    if (found := _proposal(gateway, opened, resource)) is None:
+        # An author with custom software could have sealed a forged response into the plan.
+        return without_ledger_extensions(resource)
+    plan, entry = found
+    parties = Parties(gateway.submitter.backend.store.state)
+    by = None if entry.answered_by is None else parties.party(entry.answered_by)
+    return with_answer(resource, plan, entry, by)
+
+
+def _proposal(
+    gateway: Gateway, opened: Opened, resource: Resource
+) -> tuple[bytes, CarePlanEntry] | None:
+    """Looks up a CarePlan on the ledger, and returns (plan id, ledger entry) or None. `opened` is
+    its decrypted record, and `resource` that record's parsed content. If the CarePlan was proposed
+    more than once, the proposal with the patient's latest response is returned."""
+    patient, proposals = owner_of(opened.record), []
+    with gateway.submitter.backend.store.snapshot() as state:
+        if not CARE_PLAN.page(state, patient, 1):
+            return None
+        named, carried = document_reference(gateway, opened), citations(resource)
+        # Do not stop early. A clinician chooses a plan's ID and can cite any hash, so they could
+        # hide the patient's response behind other proposals or revisions.
+        for plan, current in CARE_PLAN.scan(state, patient):
+            is_author = current.organization == opened.entry.organization
+            versions = patient_queries.care_plan_versions(state, plan, current.version)
+            proposals += [
+                (plan, entry)
+                for entry in reversed(versions)
+                if entry.document == named or (is_author and entry.document.hex() in carried)
+            ]
+    return max(proposals, key=lambda each: each[1].answered_ms or 0, default=None)
+
+
+def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
+    """Returns the JSON to store when the record `opened` is updated to `content`. Blocking.
+
+    The ledger ties a patient's response to a CarePlan to the hash of one version. If the update
+    changes only the plan's metadata, that hash is added to the JSON, so the response still applies.
+    """
+    if b"CarePlan" not in opened.content:
+        return content
+    try:
+        stored, new = parse(opened.content), parse(content)
+    except InvalidMessage:
+        return content
+    if not (isinstance(stored, dict) and isinstance(new, dict) and is_same_plan(stored, new)):
+        return content
+    found = _proposal(gateway, opened, stored)
+    return content if found is None else canonical(with_citation(new, found[1].document))
+
+
+def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
+    """Returns the keyed hash by which the ledger's care plan entries refer to this record version,
+    or None if the record's key is unavailable."""
+    if (key := gateway.keyring.search(opened.name)) is None:
+        return None
+    chain_id = gateway.submitter.network.chain_id
+    content_id = content_id_of(key, chain_id, opened.record, opened.entry.version)
+    return reference_of(opened.header, content_id, key)
+
+
+def url_of(base: str, resource: Resource) -> str:
+    return f"{base}/{resource['resourceType']}/{resource['id']}"

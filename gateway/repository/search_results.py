@@ -1,0 +1,337 @@
+"""Runs a FHIR search and decrypts its results.
+
+A search indexes the records that it needs, logs an access to the patients whom it names, and
+queries the index. Reading the matches is logged separately, before they are decrypted. Permissions
+are checked against one state snapshot. If a consent changes before the access is logged, the
+request starts over, so a page never reveals records that are no longer visible.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from gateway.core.errors import Denied, Erased, Retracted, TooLarge, Unavailable, Unknown
+from gateway.fhir.identity import record_id, to_pseudonym, to_record
+from gateway.fhir.outcome import problem
+from gateway.fhir.planning import Lookup
+from gateway.fhir.search.criteria import (
+    Chain,
+    Criterion,
+    Filter,
+    Has,
+    ReferenceOperand,
+    TokenOperand,
+    parameters,
+)
+from gateway.fhir.search.index import Position, SearchResult
+from gateway.fhir.search.parameters import ID
+from gateway.fhir.search.query import Query, decode_pairs
+from gateway.http.fhir.context import RequestContext
+from gateway.index.record_index import BATCH_RECORDS_MAX, index_item
+from gateway.index.record_index_view import View
+from gateway.records.reading import Opened
+from gateway.repository import patient_searches
+from gateway.repository.client_ids import parse_search
+from ledger.access.decision import Decision
+from ledger.identity.persons import joined_to, survivor
+from ledger.ids import owner_of
+from ledger.schema.care import ERASED_RECORD
+from ledger.schema.person import LINKS_MAX
+from ledger.state import decoded
+
+ATTEMPTS_MAX: Final = 3
+"""The maximum number of times that a request is tried when consents or records change while it
+runs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The owners and records that a query refers to by id. Before the search runs, any of these
+    records or of these owners' records that are not indexed yet are decrypted and indexed."""
+
+    owners: tuple[bytes, ...]
+    records: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Page:
+    """A page of decrypted search results. If the caller may not read any records of a patient whom
+    the search names, `denials` has the decision that explains why."""
+
+    found: SearchResult
+    opened: Mapping[bytes, Opened]
+    denials: tuple[Decision, ...]
+
+
+def scope_of(query: Query) -> Scope:
+    """Returns the owners and records that `query` names by id."""
+    owners: dict[bytes, None] = {}
+    records: dict[bytes, None] = {}
+    for each in query.criteria:
+        for resource_type, name in _ids(each):
+            record, owner = to_record(name), to_pseudonym(name)
+            if owner is not None and resource_type in {"", "Patient"}:
+                owners[owner] = None
+            elif record is not None and resource_type == "":
+                records[record] = None
+            elif record is not None:
+                owners[owner_of(record)] = None
+    if "Patient" in (query.type, *query.types):
+        # A search by id must find the Patient even if only their other records are indexed.
+        owners |= dict.fromkeys(owner_of(each) for each in records)
+    return Scope(tuple(owners), tuple(records))
+
+
+def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
+    """Yields (type, id) for each id that a search criterion names. The type is `""` for `_id`."""
+    if not isinstance(criterion, Filter) or criterion.modifier:
+        return
+    parameter = criterion.parameter
+    for operand in criterion.operands:
+        match operand:
+            case TokenOperand(code=str(code)) if parameter is ID:
+                yield "", code
+            case ReferenceOperand(type="" | "Patient", name=name) if parameter.compartment:
+                yield "Patient", name
+            case ReferenceOperand(type="", name=name) if to_pseudonym(name):
+                yield "Patient", name
+            # A Provenance's `target` stands for one resource, and not for the person.
+            case ReferenceOperand(type="Patient", name=name) if parameter.name != "target":
+                yield "Patient", name
+            case _:
+                pass
+
+
+def check_scopes(context: RequestContext, query: Query) -> None:
+    """Raises `FhirProblem` (403) unless the caller's access token may search every type that
+    `query` uses."""
+    context.require("s", query.type, "http.type")
+    for criterion in query.criteria:
+        for resource_type, parameter in parameters(criterion, query.type):
+            context.require("s", resource_type, f"http.{parameter.name}")
+
+
+def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) -> None:
+    """Raises `Erased` if a search, even a chained one, names the id of a Patient that a separation
+    has moved to another pseudonym. Blocking."""
+    for each in criteria:
+        if isinstance(each, Chain):
+            check_patient_ids(context, (inner for _, inner in each.branches))
+        elif isinstance(each, Has):
+            check_patient_ids(context, [each.criterion])
+        for name in (name for kind, name in _ids(each) if kind == "Patient"):
+            check_not_separated(context, name)
+
+
+def check_not_separated(context: RequestContext, patient_id: str) -> None:
+    """Raises `Erased` if a separation has moved the Patient with this id. The id still starts with
+    the old pseudonym, so a search by it would find another person's records. Blocking."""
+    record, state = to_record(patient_id), decoded(context.call.backend.store.state)
+    if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
+        return
+    # The tombstone of a moved record has its new id, and that of an erased one has a case id.
+    is_kept = owner_of(tombstone.erasure) in {owner_of(record), joined_to(state, owner_of(record))}
+    if not is_kept and not context.permissions(state).hides(record):
+        raise Erased
+
+
+async def with_merged(context: RequestContext, query: Query) -> Query:
+    """Returns `query` with each reference to a patient extended to all pseudonyms that were merged
+    with that patient, so that the search finds all of the person's records."""
+    criteria: list[Criterion] = []
+    for each in query.criteria:
+        if isinstance(each, Filter) and each.parameter.kind == "reference":
+            owners = await context.pseudonyms(scope_of(Query(query.type, (each,))).owners)
+            merged = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
+            criteria.append(replace(each, operands=(*each.operands, *merged)))
+        else:
+            criteria.append(each)
+    return replace(query, criteria=tuple(criteria))
+
+
+async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
+    """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
+    reads. Raises `ReadError` if the owner is unknown or erased, or has only hidden records."""
+    missing = await context.in_search_thread(partial(context.missing, owner))
+    return await open_and_index(context, missing)
+
+
+async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
+    """Decrypts and indexes the visible `records`. Those that cannot be decrypted are noted in
+    `context`, so that the response can warn about them."""
+    found: dict[bytes, Opened] = {}
+    while records:
+        outcomes = await context.gateway.reader.outcomes(context.requester, records)
+        opened = context.omitted.keep_opened(zip(records, outcomes, strict=True))
+        await index_opened(context, tuple(opened.values()))
+        found |= opened
+        if not opened:
+            break
+        # Records that exceeded the size limit of one read are opened in the next round.
+        pairs = zip(records, outcomes, strict=True)
+        records = [record for record, outcome in pairs if isinstance(outcome, TooLarge)]
+    return found
+
+
+async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
+    """Adds decrypted records to the record index. Returns False if all were already indexed."""
+    # Work in batches, so that writers can use the database and threads in between.
+    added = False
+    for start in range(0, len(opened), BATCH_RECORDS_MAX):
+        part = opened[start : start + BATCH_RECORDS_MAX]
+        added |= await context.in_thread(partial(index_batch, context, part))
+    return added
+
+
+def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
+    """Adds `part`, a small batch of decrypted records, to the record index. Returns False if all
+    were already indexed. Blocking."""
+    record_index = context.gateway.record_index
+    known = record_index.known([each.record for each in part])
+    items = [
+        index_item(each.record, each.entry, each.content)
+        for each in part
+        if each.record not in known or known[each.record].version != each.entry.version
+    ]
+    record_index.add(items)
+    return bool(items)
+
+
+async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
+    """Runs a search, then logs the read of the page after `position` and decrypts that page."""
+    scope = scope_of(query)
+    if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
+        await context.gateway.index_status.wait_until_resumed()
+    for _ in range(ATTEMPTS_MAX):
+        opened, denials = await opened_for(context, scope)
+        named = await patient_searches.named(context, [query])
+        if patient_searches.follows_references(query) and (others := named - set(scope.owners)):
+            more, denied = await opened_for(context, Scope(tuple(sorted(others)), ()))
+            opened, denials = opened | more, denials + denied
+        logged = await context.logged(named)
+        if patient_searches.is_unlogged(logged, query):
+            await context.confirm_consents()
+        found = await context.in_search_thread(partial(_found, logged, query, position, named))
+        page = await read_page(context, (*found.matches, *found.included), opened)
+        if page is not None:
+            matches, included = (
+                tuple(each for each in records if each in page)
+                for records in (found.matches, found.included)
+            )
+            if not matches and (found.matches or not found.total):
+                context.omitted.raise_if_unavailable()
+            return Page(replace(found, matches=matches, included=included), page, denials)
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+
+
+async def opened_for(
+    context: RequestContext, scope: Scope
+) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
+    """Decrypts and indexes the records that a search names (`scope`), unless they are indexed.
+    Returns (the decrypted records by id, the access decision for each patient that was denied)."""
+    opened: dict[bytes, Opened] = {}
+    denials: list[Decision] = []
+    for owner in await context.pseudonyms(scope.owners):
+        try:
+            opened |= await open_missing(context, owner)
+        except Denied as denied:
+            denials.append(denied.decision)
+        except (Unknown, Erased):
+            continue
+    missing = [record for record in scope.records if record not in opened]
+    if missing:
+        known = await context.in_thread(lambda: context.gateway.record_index.known(scope.records))
+        missing = [each for each in missing if each not in known or not known[each].searchable]
+    opened |= await open_and_index(context, missing)
+    return opened, tuple(denials)
+
+
+def _found(
+    context: RequestContext, query: Query, position: Position | None, named: set[bytes]
+) -> SearchResult:
+    with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
+        found = view.find(query, position)
+        patient_searches.note_unopened(context, view, query, named)
+        known = context.gateway.record_index.known(found.included)
+    # Drop included resources of types that the token may not read.
+    kept = tuple(each for each in found.included if context.may("r", known[each].type))
+    return replace(found, included=kept)
+
+
+async def read_page(
+    context: RequestContext,
+    records: Sequence[bytes],
+    opened: Mapping[bytes, Opened],
+    *,
+    is_continued: bool = False,
+) -> dict[bytes, Opened] | None:
+    """Logs the read of `records`, a page of search results, and returns them decrypted, by id.
+
+    Returns None if a record changed after the search. Skips those in `opened`, which are already
+    decrypted, and those that this request has failed to read. Set `is_continued` if a logged access
+    already covers the records, as in `$everything`. Oversized ones are then omitted, not an error.
+    """
+    omitted, reader = context.omitted, context.gateway.reader
+    read = reader.continue_groups if is_continued else reader.outcomes
+    wanted = [each for each in records if each not in opened and each not in omitted]
+    outcomes = await read(context.requester, wanted) if wanted else ()
+    if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
+        return None
+    if not is_continued and any(isinstance(each, TooLarge) for each in outcomes):
+        raise TooLarge  # the client can request a smaller page
+    fresh = omitted.keep_opened(zip(wanted, outcomes, strict=True))
+    if await index_opened(context, tuple(fresh.values())):
+        return None
+    return {**opened, **fresh}
+
+
+async def match_conditions(
+    context: RequestContext, conditions: Sequence[Lookup]
+) -> dict[Lookup, tuple[str, ...]]:
+    """Runs the searches of conditional requests (`conditions`) as the caller, and returns at most
+    two matching ids for each. A Patient who was merged into another counts only if nothing else
+    matches. Only this organization's records match, so that another member cannot redirect or
+    suppress a write."""
+    if not conditions:
+        return {}
+    # Other conditional writes are waiting, so do not queue behind the caller's own searches.
+    context = replace(context.fresh(), is_urgent=True)
+    queries = await context.in_search_thread(lambda: {it: _query(context, it) for it in conditions})
+    logged = await context.logged(await patient_searches.named(context, list(queries.values())))
+    context.omitted.raise_if_unavailable()
+
+    def fetch() -> dict[Lookup, tuple[str, ...]]:
+        found = {}
+        for is_lookup in {patient_searches.is_lookup(each) for each in queries.values()}:
+            with logged.view(logged_only=not is_lookup) as view:
+                for condition, query in queries.items():
+                    if patient_searches.is_lookup(query) == is_lookup:
+                        found[condition] = _matches(context, view, query)
+        return found
+
+    return await context.in_search_thread(fetch)
+
+
+def _query(context: RequestContext, lookup: Lookup) -> Query:
+    query = parse_search(context, lookup.type, decode_pairs(lookup.query))
+    if not query.criteria:
+        raise problem(
+            412,
+            "condition.empty",
+            "the condition has no criteria and would match every resource",
+            "http.condition",
+        )
+    check_scopes(context, query)
+    check_patient_ids(context, query.criteria)
+    return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
+
+
+def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
+    view = view.written_by(context.gateway.submitter.owner)
+    found = view.find(query).matches
+    if query.type == "Patient":
+        used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
+        found = tuple(used) or found
+    patient_searches.log_search(context, query, len(found[:2]))
+    return tuple(record_id(each) for each in found[:2])

@@ -1,0 +1,251 @@
+"""The sections of an International Patient Summary, and the document that contains them.
+
+The resources may come from any member's software, so no element is assumed to be well formed.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from html import escape
+from typing import Final
+from uuid import UUID, uuid5
+
+from client.bundle import objects_at
+from client.fhir_json import Number, Value
+from gateway.fhir.identity import instant, to_owner, to_record
+from gateway.fhir.names import MEMBER, RECORD, Member, Resource, concept
+from gateway.fhir.references import relative
+
+IPS: Final = "http://hl7.org/fhir/uv/ips"
+PROFILES: Final = tuple(
+    f"{IPS}/StructureDefinition/{it}-uv-ips" for it in ("Bundle", "Composition")
+)
+_LOINC: Final = "http://loinc.org"
+_EMPTY_REASON: Final = "http://terminology.hl7.org/CodeSystem/list-empty-reason"
+_SEE_ENTRY: Final = "(see the entry)"
+_UNAVAILABLE: Final = "(not available to the reader)"
+_CELL_CHARACTERS_MAX: Final = 200
+_UNPRINTABLE: Final = re.compile("[\0-\x1f\x7f-\x9f\u2329\u232a\ufffe\uffff]")
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """A section of the summary, with its LOINC `code`. `searches` select its entries."""
+
+    title: str
+    code: str
+    searches: tuple[str, ...]
+    is_required: bool = False
+
+
+_CONFIRMED: Final = "verification-status:not=entered-in-error&verification-status:not=refuted"
+WITHDRAWN: Final = ("entered-in-error", "stopped", "cancelled")
+_VALID: Final = "&".join(f"status:not={each}" for each in WITHDRAWN)
+_ENDED: Final = ("inactive", "resolved")
+_NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
+
+
+def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
+    """Splits each FHIR search in `searches` into one for current resources and one for past ones,
+    whose search parameter `status` has a value in `*past`. Searches for current resources come
+    first, so that a long history cannot displace them."""
+    parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
+    return tuple(f"{search}&{part}" for part in parts for search in searches)
+
+
+SECTIONS: Final = (
+    Section(
+        "Problems",
+        "11450-4",
+        _current_first([f"Condition?{_CONFIRMED}"], "clinical-status", *_ENDED, "remission"),
+        is_required=True,
+    ),
+    Section(
+        "Allergies and intolerances",
+        "48765-2",
+        _current_first([f"AllergyIntolerance?{_CONFIRMED}"], "clinical-status", *_ENDED),
+        is_required=True,
+    ),
+    Section(
+        "Medications",
+        "10160-0",
+        _current_first(
+            [f"MedicationRequest?{_VALID}", f"MedicationStatement?{_VALID}&status:not=not-taken"],
+            "status",
+            "completed",
+        ),
+        is_required=True,
+    ),
+    Section("Immunizations", "11369-6", ("Immunization?status=completed&_sort=-date",)),
+    Section(
+        "Results",
+        "30954-2",
+        (
+            f"DiagnosticReport?{_VALID}&_sort=-date",
+            f"Observation?{_VALID}&_sort=-date"
+            + "".join(f"&category:not={it}" for it in _NO_RESULTS),
+        ),
+    ),
+    Section("Procedures", "47519-4", (f"Procedure?{_VALID}&status:not=not-done&_sort=-date",)),
+    Section("Medical devices", "46264-8", ("DeviceUseStatement", f"Device?{_VALID}")),
+)
+_COLUMNS: Final = {
+    "Name": ("code", "medication", "vaccineCode", "device", "type"),
+    "Details": (
+        "value",
+        "component",
+        "conclusion",
+        "dosage",
+        "criticality",
+        "reaction",
+        "interpretation",
+    ),
+    "Status": ("status", "intent", "clinicalStatus", "verificationStatus"),
+    "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing"),
+}
+"""Maps each column heading in a summary section's HTML table to name prefixes. The column shows the
+elements whose names start with one of them, such as `valueQuantity` for `value`."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Summary:
+    """The content of a patient summary. `patient` is the Patient resource, and `pseudonyms` are all
+    of that person's pseudonyms. `resources` maps record ids to resources. `sections` has each
+    section's record ids, and its notes on what is missing."""
+
+    patient: Resource
+    pseudonyms: Sequence[bytes]
+    resources: Mapping[str, Resource]
+    sections: Mapping[Section, tuple[Sequence[str], Sequence[str]]]
+    is_restricted: bool
+
+    def document(self, author: Member, now_ms: int, unique: UUID) -> Resource:
+        """Returns the summary as a FHIR document Bundle, written by the member `author`. `unique`
+        is a new UUID that identifies the document."""
+        organization: Resource = {
+            "resourceType": "Organization",
+            "identifier": [{"system": MEMBER, "value": author.id}],
+            "name": author.name or author.id,
+        }
+        content = {"patient": self.patient, "author": organization, **self.resources}
+        urls = {name: uuid5(unique, name).urn for name in ("composition", *content)}
+        composition: Resource = {
+            "resourceType": "Composition",
+            "meta": {"profile": [PROFILES[1]]},
+            "status": "final",
+            "type": concept(_LOINC, "60591-5", "Patient summary Document"),
+            "subject": {"reference": urls["patient"]},
+            "date": instant(now_ms),
+            "author": [{"reference": urls["author"]}],
+            "title": "International Patient Summary",
+            "confidentiality": "R" if self.is_restricted else "N",
+            "section": [
+                self._section(section, urls)
+                for section, (ids, _) in self.sections.items()
+                if ids or section.is_required
+            ],
+        }
+        linked = {name: self._linked(each, urls) for name, each in content.items()}
+        return {
+            "resourceType": "Bundle",
+            "meta": {"profile": [PROFILES[0]]},
+            "identifier": {"system": "urn:ietf:rfc:3986", "value": unique.urn},
+            "type": "document",
+            "timestamp": instant(now_ms),
+            "entry": [
+                {"fullUrl": urls[name], "resource": each}
+                for name, each in {"composition": composition, **linked}.items()
+            ],
+        }
+
+    def _section(self, section: Section, urls: Mapping[str, str]) -> Resource:
+        ids, notes = self.sections[section]
+        found: Resource = {"title": section.title, "code": concept(_LOINC, section.code)}
+        if ids:
+            found["entry"] = [{"reference": urls[each]} for each in ids]
+            heads = "".join(f"<th>{each}</th>" for each in (*_COLUMNS, "Author"))
+            rows = "".join(f"<tr>{self._row(self.resources[each])}</tr>" for each in ids)
+            body = f"<table><tr>{heads}</tr>{rows}</table>"
+        else:
+            # Never `nilknown`: there may be records that the caller cannot see.
+            found["emptyReason"] = concept(_EMPTY_REASON, "unavailable")
+            body = "<p>No information is available.</p>"
+        body += "".join(f"<p>Note: {escape(each)}.</p>" for each in notes)
+        div = f'<div xmlns="http://www.w3.org/1999/xhtml">{body}</div>'
+        return found | {"text": {"status": "generated", "div": div}}
+
+    def _row(self, resource: Resource) -> str:
+        cells = [self._cell(resource, each) for each in _COLUMNS.values()]
+        match resource:
+            case {"meta": {"source": str(source)}} if source.startswith(MEMBER):
+                cells.append(source.removeprefix(f"{MEMBER}:"))
+            case _:
+                cells.append("the patient or a proxy")
+        limit = _CELL_CHARACTERS_MAX
+        cells = [f"{it[:limit]}… {_SEE_ENTRY}" if len(it) > limit else it for it in cells]
+        return "".join(f"<td>{escape(_UNPRINTABLE.sub(' ', each))}</td>" for each in cells)
+
+    def _cell(self, resource: Resource, prefixes: Sequence[str]) -> str:
+        texts = ["DO NOT GIVE"] if "status" in prefixes and resource.get("doNotPerform") else []
+        for name in (name for prefix in prefixes for name in resource if name.startswith(prefix)):
+            value = resource[name]
+            if isinstance(value, dict) and isinstance(text := value.get("reference"), str):
+                inner = {f"#{it.get('id')}": it for _, it in objects_at(resource, ("contained",))}
+                _, record, _ = relative(text) or ("", "", None)
+                target = inner.get(text) or self.resources.get(record, {})
+                unnamed = value.get("display", _SEE_ENTRY if target else _UNAVAILABLE)
+                value = target.get("code") or target.get("type") or unnamed
+            texts += _texts(name, value)
+        return ", ".join(texts)
+
+    def _linked(self, value: Value, urls: Mapping[str, str]) -> Value:
+        """Returns `value` with each reference pointing to its target's URL in the summary, which
+        `urls` gives by record id. A reference to anything outside the summary keeps only an
+        identifier of its target, whether or not the caller may read that target."""
+        if isinstance(value, list):
+            return [self._linked(each, urls) for each in value]
+        if not isinstance(value, dict):
+            return value
+        # In these two elements, `reference` is a URI and not a literal reference.
+        kept = {"education", "valueExpression"}
+        found = {key: it if key in kept else self._linked(it, urls) for key, it in value.items()}
+        text = found.get("reference")
+        if not isinstance(text, str) or text.startswith("#"):
+            return found
+        kind, name, _ = relative(text) or ("", "", None)
+        if kind == "Patient" and to_owner(name) in self.pseudonyms:
+            return found | {"reference": urls["patient"]}
+        if self.resources.get(name, {}).get("resourceType") == kind:
+            return found | {"reference": urls[name]}
+        del found["reference"]
+        identifier: Value = (
+            {"system": RECORD, "value": name} if to_record(name) else {"value": text}
+        )
+        return {"identifier": identifier} | found
+
+
+def _texts(name: str, value: Value) -> list[str]:
+    """Returns the human-readable text for the `value` of the element `name`."""
+    found: list[str] = []
+    match value:
+        case bool():
+            found = ["yes" if value else "no"]
+        case {"value": Number(text=number), **rest}:
+            unit = rest.get("unit") or rest.get("code", "")
+            found = [f"{rest.get('comparator', '')}{number} {unit}".strip()]
+        case str(text) | Number(text=text) | {"text": str(text)} | {"display": str(text)}:
+            found = [text]
+        case {"code": str(text)}:
+            found = [text]
+        case {"coding": [first, *_]}:
+            found = _texts(name, first)
+        case list():
+            found = [text for each in value for text in _texts(name, each)]
+        case dict() if name == "component":
+            parts = (key for key in sorted(value) if key.startswith(("code", "value")))
+            found = [" ".join(text for key in parts for text in _texts(key, value[key]))]
+        case dict() if name.startswith("dosage"):
+            found = [_SEE_ENTRY]  # A dose without all of its instructions could mislead.
+        case dict():
+            found = [f"{key} {text}" for key, each in value.items() for text in _texts(key, each)]
+    return found

@@ -1,0 +1,197 @@
+"""Serves `Patient/$summary`: selects a patient's records, and authorizes and logs their reads."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from gateway.core.errors import Unavailable
+from gateway.fhir.identity import record_id, to_record
+from gateway.fhir.names import PRINCIPAL
+from gateway.fhir.outcome import problem
+from gateway.fhir.ownership import SHAREABLE_TYPES
+from gateway.fhir.references import references, relative
+from gateway.fhir.search.query import decode_pairs
+from gateway.http.fhir.context import RequestContext, Resource
+from gateway.http.fhir.errors import unknown
+from gateway.http.fhir.inputs import Inputs
+from gateway.records.reading import Opened
+from gateway.repository.client_ids import parse_search
+from gateway.repository.everything import open_patient, patient_of
+from gateway.repository.resources import Parties, resource_of
+from gateway.repository.search_results import (
+    ATTEMPTS_MAX,
+    Scope,
+    find,
+    opened_for,
+    read_page,
+)
+from gateway.repository.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
+from ledger import queries
+from ledger.identity.persons import survivor
+from ledger.ids import owner_of, restricted_category
+from ledger.state import decoded
+
+MATCHES_MAX: Final = 200
+"""The maximum number of resources that one search adds to a summary section. A note says if some
+are omitted."""
+SUPPORTING_MAX: Final = 1_000
+"""The maximum number of referenced Medications, Devices and the like that a summary includes."""
+_Selection = dict[Section, tuple[list[bytes], list[str]]]
+
+
+async def summary(context: RequestContext) -> Resource:
+    """Handles `Patient/{id}/$summary` and `Patient/$summary?identifier=…` by GET or POST."""
+    owner = await _patient(context)
+    for _ in range(ATTEMPTS_MAX):
+        opened = await open_patient(context, owner, MATCHES_MAX)
+        persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
+        patients, selected = await context.in_search_thread(partial(_select, logged, persons))
+        records = [*patients, *(each for found, _ in selected.values() for each in found)]
+        read = await read_page(context, records, opened, is_continued=True)
+        if read is None:
+            continue
+        entries = await context.in_thread(partial(_current, records, read))
+        if not entries:
+            context.omitted.raise_if_unavailable()
+        named = await context.in_thread(partial(_referenced, context, persons, entries))
+        # A medication has no name without its Medication, which may not be indexed yet.
+        shared = tuple(each for each in named if owner_of(each) not in persons)
+        await opened_for(context, Scope((), shared))
+        wanted = await context.in_search_thread(partial(_supporting, logged, named))
+        more = await read_page(context, wanted, read, is_continued=True)
+        if more is not None:
+            entries |= {each: more[each] for each in wanted if each in more}
+            subjects = [entries.pop(each) for each in patients if each in entries]
+            work = partial(_document, context, persons, subjects, entries, selected)
+            return await context.in_thread(work)
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+
+
+async def _patient(context: RequestContext) -> bytes:
+    """Returns the pseudonym of the patient whom the URL or the `identifier` parameter names."""
+    fhir_id = context.call.arguments.get("id")
+    values = (
+        await Inputs.of(context, ["profile"] if fhir_id else ["profile", "identifier"])
+    ).values
+    if values.get("profile", PROFILES[0]).partition("|")[0] not in PROFILES:
+        text = "only the IPS profile is supported"
+        raise problem(400, "fhir.profile", text, "http.profile", code="not-supported")
+    if fhir_id is not None:
+        return await patient_of(context, fhir_id)
+    number = values.get("identifier", "")
+    if not all(number.partition("|")):
+        text = "expected the identifier parameter, as system|value"
+        raise problem(400, "fhir.wrong_parameter", text, "http.identifier", code="required")
+    query = await context.in_thread(
+        partial(parse_search, context, "Patient", [("identifier", number)])
+    )
+    found = (await find(context, query, None)).found
+    state = decoded(context.call.backend.store.state)
+    owners = await context.in_thread(
+        lambda: {survivor(state, owner_of(it)) for it in found.matches}
+    )
+    if not owners:
+        raise unknown("http.identifier")
+    if len(owners) > 1 or found.next is not None:
+        text, fix = "several patients have this identifier", "name the patient by id"
+        raise problem(412, "condition.several", text, "http.identifier", fix=fix)
+    return owners.pop()
+
+
+def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
+    """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
+    Patient records, and a map from each summary section to (record ids, notices of omissions)."""
+    named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
+    selected: _Selection = {each: ([], []) for each in SECTIONS}
+    with context.view() as view:
+        is_whole = all(map(view.permissions.covers_whole_record, persons))
+        for section, (records, notes) in selected.items():
+            if not is_whole:
+                notes.append("the reader may see only part of this patient's record")
+            for kind, _, criteria in (each.partition("?") for each in section.searches):
+                if not context.may("r", kind):
+                    notes.append(f"the reader's access token does not cover {kind} resources")
+                    continue
+                query = parse_search(context, kind, [named, *decode_pairs(criteria)])
+                found = view.find(replace(query, count=MATCHES_MAX, total="none"))
+                records.extend(found.matches)
+                if found.next is not None:
+                    notes.append(f"there are older {kind} resources than those listed here")
+        patients = [it for each in persons for it in view.everything(each, None, ("Patient",))]
+    return patients[:MATCHES_MAX], selected
+
+
+def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
+    """Returns the decrypted records in `read` whose IDs are in `records`, except those that are
+    stopped, canceled or entered in error. The search cannot filter out all of those, because
+    DeviceUseStatement has no `status` search parameter."""
+    opened = {each: read[each] for each in records if each in read}
+    return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
+
+
+def _referenced(
+    context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
+) -> list[bytes]:
+    """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
+    refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
+    state = decoded(context.call.backend.store.state)
+    found = (relative(it) for each in entries.values() for _, it in references(resource_of(each)))
+    named = (to_record(each[1]) for each in found if each and each[0] in SHAREABLE_TYPES)
+    return [
+        each
+        for each in list(dict.fromkeys(filter(None, named)))[:SUPPORTING_MAX]
+        if owner_of(each) in persons or queries.organization_of_owner(state, owner_of(each))
+    ]
+
+
+def _supporting(context: RequestContext, named: Sequence[bytes]) -> list[bytes]:
+    """Returns those of the record IDs `named`, which the summary's resources refer to, that are
+    drugs, devices, staff or organizations and that the requester may read."""
+    with context.view() as view:
+        return [
+            each
+            for each in named
+            if (kind := view.visible_type(each)) in SHAREABLE_TYPES and context.may("r", kind)
+        ]
+
+
+def _document(
+    context: RequestContext,
+    persons: Sequence[bytes],
+    patients: Sequence[Opened],
+    entries: Mapping[bytes, Opened],
+    selected: _Selection,
+) -> Resource:
+    submitter = context.gateway.submitter
+    state = decoded(submitter.backend.store.state)
+    person = survivor(state, persons[0])
+
+    def preference(patient: Opened) -> tuple[bool, ...]:
+        author = patient.entry.organization
+        return author is not None, owner_of(patient.record) == person, author == submitter.member
+
+    subject = sorted(patients, key=preference, reverse=True)[:1]
+    unnamed: Resource = {
+        "resourceType": "Patient",
+        "identifier": [{"system": PRINCIPAL, "value": person.hex()}],
+    }
+    warnings = [each.text for each in context.warnings()]
+    sections = {
+        section: (
+            [record_id(each) for each in records if each in entries],
+            list(dict.fromkeys([*notes, *warnings])),
+        )
+        for section, (records, notes) in selected.items()
+    }
+    restricted = set(map(restricted_category, persons))
+    content = Summary(
+        resource_of(subject[0]) if subject else unnamed,
+        persons,
+        {record_id(record): resource_of(each) for record, each in entries.items()},
+        sections,
+        any(each.name.category in restricted for each in (*subject, *entries.values())),
+    )
+    author, unique = Parties(state).member(submitter.member), submitter.random(16)
+    return content.document(author, submitter.clock.wall_ms(), UUID(bytes=unique, version=4))

@@ -1,0 +1,642 @@
+"""Turns the entries of a bundle, or a single write, into one ledger transaction.
+
+`model.planning` works out the steps. This module checks their ids, owners, authors, versions and
+keys against the state, so that invalid requests are rejected before anything is submitted.
+"""
+
+import logging
+from asyncio import CancelledError
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from chain.errors import Rejected
+from client.crypto.content import sealed_size
+from client.fhir_json import canonical
+from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
+from gateway.core.errors import Denied, Erased
+from gateway.fhir.bundles import Entry
+from gateway.fhir.careplans import without_ledger_extensions
+from gateway.fhir.categories import categories
+from gateway.fhir.identity import is_ledger_id, record_id, to_pseudonym, to_record
+from gateway.fhir.meta import is_ledgers
+from gateway.fhir.outcome import FhirProblem, Issue, problem, problem_for
+from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
+from gateway.fhir.patient_links import without_links
+from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
+from gateway.fhir.references import references, relative
+from gateway.fhir.search.extract import referenced_records
+from gateway.http.fhir.context import Caller, RequestContext, Resource
+from gateway.http.fhir.errors import unknown
+from gateway.index.record_index import IndexItem
+from gateway.records.contents import Contents
+from gateway.records.reading import Opened
+from gateway.records.writing import Destination, Draft
+from gateway.repository import client_ids, ledger_resources
+from gateway.repository.client_ids import VERSION_CONFLICT
+from gateway.repository.conditions import match_entries
+from gateway.repository.patient_entries import PatientEntries
+from gateway.repository.recategorizing import Moves, StoredRecords
+from gateway.repository.resources import resource_of, still_cited
+from ledger import queries
+from ledger.access.decision import target_of
+from ledger.identity.persons import same_person
+from ledger.ids import new_record_id, owner_of
+from ledger.schema.care import CARE_PLAN
+from ledger.schema.consent import AccessRequest
+from ledger.schema.consortium import GatewayMark
+from ledger.schema.record import RecordEntry
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists"})
+"""The ledger's error codes for a write that lost a race. The winning write may be an earlier
+request with the same idempotency key."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class StepResult:
+    """The result of one bundle entry. `resource` is as stored, for a create or update, or None."""
+
+    step: Step
+    status: int
+    fhir_id: str | None
+    version: int | None = None
+    updated_ms: int | None = None
+    resource: Resource | None = None
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Change:
+    """A pending write of one record version. `destination`, its owner and category, is None for a
+    delete. `moves` is true for an update that changes the record's category."""
+
+    step: Step
+    record: bytes
+    version: int
+    destination: Destination | None
+    content: bytes
+    moves: bool = False
+
+
+_Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]
+
+
+class TransactionWriter:
+    """Builds and commits one ledger transaction from a list of bundle entries."""
+
+    def __init__(
+        self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
+    ) -> None:
+        """Prepares to write the bundle `entries`. `mark`, if given, is a ledger action that records
+        the acceptance of an HL7 v2 message. It is committed even if the entries change nothing. If
+        a new resource turns out to exist already, `mark` is left out, and the caller must start
+        over. Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
+        self._mark = mark
+        self._exchange = context
+        self._gateway = context.gateway
+        self._entries = tuple(map(_without_ledger_data, entries))
+        self._patients = PatientEntries(context, self._entries)
+        self._conditions = lookups(self._entries)
+        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers
+        self._revealed: list[bytes] = []
+        """The records whose type a rejection would reveal."""
+        self._dangling: dict[bytes, list[ExternalReference]] = {}
+        """The references without a target in the update of each record."""
+
+    @property
+    def _request(self) -> RequestContext:
+        """The HTTP request being served. Do not use this for HL7 v2 writes, which have none."""
+        assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
+        return self._exchange
+
+    async def destination(self) -> Destination:
+        """Returns the owner and category in which a single new resource would be stored, without
+        writing it. Raises `FhirProblem` if the write would be rejected."""
+        found = await self._match()
+        async with self._logging_rejections():
+            _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
+        assert change.destination is not None, "a created resource must have a destination"
+        return change.destination
+
+    async def execute(self) -> list[StepResult]:
+        """Commits the entries and returns their results in bundle order.
+
+        Raises `FhirProblem` (nothing is written) or `InvalidMessage` for an invalid request,
+        `Rejected` if it violates a ledger rule, and `Busy` or `NoQuorum` if it must be retried.
+        """
+        names = client_ids.new_names(self._entries)
+        async with AsyncExitStack() as held:
+            if self._conditions:
+                # Serialize conditional writes, so that the second one finds what the first created.
+                await held.enter_async_context(self._gateway.record_index.conditional)
+            await held.enter_async_context(self._gateway.record_index.names.claimed(names))
+            await held.enter_async_context(
+                self._gateway.known_patients.claimed(self._patients.people)
+            )
+            is_guarded = bool(self._conditions or names or self._patients.people or self._mark)
+            if is_guarded:
+                await self._gateway.pending_writes.settle()
+                await self._gateway.index_status.wait_until_resumed()
+            found = await self._match()
+            await held.enter_async_context(self._logging_rejections())
+            steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            await self._check_dangling()
+            changes = [await self._with_citation(each) for each in changes]
+            done = await self._no_op_results(changes)
+            changes = [each for each in changes if each.step.entry.index not in done]
+            mark = None if any(each.action == "keep" for each in steps) else self._mark
+            try:
+                done |= await self._commit(changes, drafts, mark, is_guarded=is_guarded)
+            except (Busy, CancelledError):  # Either can be raised after the commit.
+                self._gateway.index_status.note_missed_write()
+                raise
+        return [
+            done.get(each.entry.index) or _unwritten_result(each)
+            for each in sorted(steps, key=lambda each: each.entry.index)
+        ]
+
+    async def _match(self) -> Mapping[Lookup, Sequence[str]]:
+        if not self._conditions:
+            return {}
+        return await match_entries(self._request, self._entries, self._conditions, self._patients)
+
+    async def _check_dangling(self) -> None:
+        """Rejects an update that adds a reference to a nonexistent resource. A broken reference
+        that the stored version already has may stay, because another member can delete its target.
+        Reading the stored version is logged."""
+        for record, wanted in self._dangling.items():
+            (stored,) = await self._exchange.read([(record, None)])
+            if not isinstance(stored, Opened):
+                raise stored
+            kept = await self._exchange.in_thread(partial(_stored_references, stored))
+            _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
+
+    async def _with_citation(self, change: _Change) -> _Change:
+        """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the
+        hash of the version that the patient responded to, so that the response still applies.
+        Reading the stored plan is authorized and logged."""
+        if (change.step.type, change.step.action) != ("CarePlan", "update"):
+            return change
+        gateway, context = self._gateway, self._exchange
+        state = context.gateway.submitter.backend.store.state
+        if not await context.in_thread(lambda: CARE_PLAN.page(state, owner_of(change.record), 1)):
+            return change
+        (stored,) = await gateway.reader.open(context.requester, [change.record])
+        content = await context.in_thread(lambda: still_cited(gateway, stored, change.content))
+        is_unchanged = stored.content == change.content and not change.moves
+        return change if is_unchanged else replace(change, content=content)
+
+    async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
+        updates = [each for each in changes if each.step.action == "update" and not each.moves]
+        same = await unchanged_records(
+            self._exchange, {each.record: (each.step.type, each.content) for each in updates}
+        )
+        return {
+            each.step.entry.index: _written_result(
+                replace(each, version=stored.version), stored.timestamp_ms
+            )
+            for each in updates
+            if (stored := same.get(each.record)) is not None and stored.version == each.version - 1
+        }
+
+    @asynccontextmanager
+    async def _logging_rejections(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except (FhirProblem, Rejected, Denied, Erased):
+            if isinstance(self._exchange, RequestContext):  # HL7 v2 ACKs have no content.
+                await self._exchange.logged({owner_of(each) for each in self._revealed})
+                self._exchange.omitted.raise_if_unavailable()
+            raise
+
+    def _has_other_type(self, record: bytes, resource_type: str) -> bool:
+        """Returns whether `record` is known not to be a `resource_type`. A record's type is
+        confidential, so it is revealed only to a caller who may read the record, and that read is
+        logged."""
+        known = self._gateway.record_index.type_of(record)
+        if known in {None, resource_type} or not self._request.may_read(record):
+            return False
+        self._revealed.append(record)
+        return True
+
+    def _compose(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
+        earlier = client_ids.check_unused(self._gateway, client_ids.new_names(self._entries))
+        if found:
+            for each in self._entries:
+                self._patients.check_references(each, found)
+        planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
+        with self._gateway.submitter.backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            self._check_external_references(state, planned)
+            composed = self._changes(StoredRecords(self._gateway, state, earlier), planned.steps)
+        self._check_deletions(composed[1])
+        return composed
+
+    def _assign(self, entry: Entry, owner: Owner) -> str:
+        """Returns a new resource's record id, whose prefix is the id of `owner`. If an earlier
+        request with the same idempotency key has stored the resource, returns the existing id."""
+        chosen = self._owner(entry, owner)
+        new = self._new_record(entry, chosen)
+        if self._is_repeatable:
+            state = decoded(self._gateway.submitter.backend.store.state)
+            for each in same_person(state, chosen):  # The patient may have been merged since.
+                record = new if each == chosen else self._new_record(entry, each)
+                if queries.record(state, record) is not None:
+                    return record_id(record)
+        return record_id(new)
+
+    def _new_record(self, entry: Entry, owner: bytes) -> bytes:
+        request, random = entry.request, self._exchange.random_for(entry, owner)
+        if request is not None and request.new_client_id is not None:
+            name = (request.type, request.new_client_id)
+            return client_ids.new_record(self._gateway, owner, *name, random)
+        return new_record_id(owner, random(16))
+
+    def _owner(self, entry: Entry, owner: Owner) -> bytes:
+        match owner:
+            case NewPatient():
+                if owner.index == entry.index:
+                    return self._patients.assign(entry)
+                return self._patients.pseudonym(owner.index)
+            case KnownPatient():
+                # `_check_external_references` verifies that the patient exists.
+                return owner.patient
+            case OwnOrganization():
+                return self._gateway.submitter.owner
+
+    def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
+        updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
+        missing = []
+        for each in planned.external:
+            if self._target_exists(state, each):
+                continue
+            if each.entry in updates and (record := self._record_of(updates[each.entry])):
+                self._dangling.setdefault(record, []).append(each)
+            else:
+                missing.append(each)
+        _reject_unknown(missing)
+
+    def _check_deletions(self, changes: Sequence[_Change]) -> None:
+        """Rejects deleting a record that this organization's records would still refer to. Records
+        that the caller may not read do not count, because the rejection would reveal them."""
+        deletions = [each for each in changes if each.step.action == "delete"]
+        if not deletions:
+            return
+        changed = {each.record for each in changes}
+        used = {one for each in changes for one in referenced_records(each.step.resource)}
+        with self._gateway.record_index.view(self._exchange.requester) as view:
+            for each in deletions:
+                fhir_id = record_id(each.record)
+                stored = view.referrers(fhir_id, self._gateway.submitter.owner, len(changed) + 1)
+                if fhir_id in used or not changed.issuperset(stored):
+                    text = "other resources of this organization refer to the resource"
+                    fix = "update or delete them first, or in the same transaction"
+                    where = each.step.entry.request_expression("url")
+                    raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
+
+    def _target_exists(self, state: DecodedState, external: ExternalReference) -> bool:
+        if is_ledger_id(external.type, external.id):
+            return ledger_resources.exists(state, external.type, external.id)
+        owner = to_pseudonym(external.id)
+        if owner is not None and external.type == "Patient":
+            found = queries.principal(state, owner)
+            return found is not None and found.kind == "patient"
+        record = to_record(external.id)
+        entry = self._entry_of(state, record)
+        if record is None or entry is None or entry.retracted:
+            return False
+        if external.version is not None and int(external.version) > entry.version:
+            return False
+        return not self._has_other_type(record, external.type)
+
+    def _changes(self, stored: StoredRecords, steps: tuple[Step, ...]) -> _Composed:
+        changes: list[_Change] = []
+        drafts: list[tuple[Step, AccessRequest]] = []
+        state = stored.state
+        written = {
+            record: step
+            for step in steps
+            if step.action in {"create", "update"} and (record := self._record_of(step))
+        }
+        chosen = categories(written, self._gateway.category_rules, stored)
+        _check_put_creates(steps)
+        for step in steps:
+            if step.resource is not None and is_ledgers(step.resource):
+                drafts.append((step, ledger_resources.to_access_request(self._request, step)))
+            elif step.action == "create":
+                created = self._creation(step, chosen)
+                if not self._is_repeatable or queries.record(state, created.record) is None:
+                    changes.append(created)
+            elif step.action == "keep":
+                self._patients.check_found(step)
+            elif step.action in {"update", "delete"} and step.id is not None:
+                change = self._revision(state, step, chosen)
+                if change is not None:
+                    changes.append(change)
+        self._check_expected_patient(changes)
+        return steps, changes, drafts
+
+    def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
+        """Rejects a write for anyone but the patient in the `Medlock-Patient` header, if set."""
+        named = self._exchange.headers.get(PATIENT_HEADER)
+        if named is None:
+            return
+        patient = to_pseudonym(named)
+        expected = None if patient is None else self._patients.person(patient)
+        for each in changes:
+            if expected is None or self._patients.person(owner_of(each.record)) != expected:
+                text = "the resource does not belong to the patient whom the request names"
+                fix = "correct the resource's subject or the patient's pseudonym"
+                where = each.step.entry.resource_expression
+                raise problem(409, "patient.another_person", text, where, fix=fix)
+
+    def _creation(self, step: Step, chosen: Mapping[bytes, bytes | None]) -> _Change:
+        assert step.id is not None, "a new resource must have an id"
+        assert step.resource is not None, "a new resource must have content"
+        record = bytes.fromhex(step.id)
+        destination = Destination(owner_of(record), chosen[record])
+        return _Change(step, record, 1, destination, canonical(step.resource))
+
+    def _revision(
+        self, state: DecodedState, step: Step, chosen: Mapping[bytes, bytes | None]
+    ) -> _Change | None:
+        """Returns the new record version that an update or delete `step` writes, or None if the
+        step deletes an already deleted record. `chosen` maps record ids to their new categories."""
+        record, entry = self._existing_record(state, step)
+        if entry.retracted:
+            if step.action == "update":
+                raise problem(
+                    410,
+                    "record.retracted",
+                    "the resource has been deleted",
+                    step.entry.request_expression("url"),
+                )
+            return None
+        request = step.entry.request
+        assert request is not None, "a validated bundle entry must have a request"
+        if request.if_match is not None and request.if_match != entry.version:
+            raise problem(
+                412,
+                "record.other_version",
+                "the resource has changed since the version in If-Match",
+                step.entry.request_expression("ifMatch"),
+                fix="read the resource again and apply your change to the current version",
+            )
+        if request.based_on not in {None, entry.version}:
+            raise Rejected(VERSION_CONFLICT, "version")
+        if step.action == "delete":
+            return _Change(step, record, entry.version + 1, None, b"")
+        assert step.resource is not None, "an update must have content"
+        self._patients.check_update(step, record, entry.version)
+        target = target_of(state, record)
+        assert target is not None, "a committed record is missing from the state"
+        stays = chosen[record] == StoredRecords(self._gateway, state).category(record)
+        destination = Destination(owner_of(record), target.category if stays else chosen[record])
+        content = canonical(step.resource)
+        return _Change(step, record, entry.version + 1, destination, content, moves=not stays)
+
+    def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
+        """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
+        Raises `FhirProblem` unless it exists and this organization wrote it, and `Denied` unless
+        the caller may read it."""
+        assert step.id is not None, "an update or delete must have a resource id"
+        record = self._record_of(step)
+        entry = self._entry_of(state, record)
+        url = step.entry.request_expression("url")
+        if record is None or entry is None:
+            if step.action == "update":
+                text = "ids of 32 or 64 hex digits are reserved for the server"
+                fix = "create the resource with POST, or choose a different id"
+                raise problem(405, "fhir.update_as_create", text, url, fix=fix)
+            raise unknown(url)
+        if entry.organization != self._gateway.submitter.member:
+            text = "only the organization that wrote this resource may change it"
+            raise problem(403, "record.not_author", text, url)
+        # The ledger decides too, but the remaining checks would reveal the type and content first.
+        decision = self._exchange.permissions(state).decision(record)
+        if decision is not None and not decision.permit:
+            raise Erased if decision.why == "scope.erased" else Denied(decision)
+        # A deleted record has no content whose read could be logged, so its type is not compared.
+        if not entry.retracted:
+            if self._has_other_type(record, step.type):
+                raise unknown(url)
+            self._revealed.append(record)  # Any later rejection confirms the type.
+        return record, entry
+
+    def _entry_of(self, state: DecodedState, record: bytes | None) -> RecordEntry | None:
+        """Returns a record's ledger entry, or None if it is unknown or hidden from the caller."""
+        if record is None or self._exchange.permissions(state).hides(record):
+            return None
+        return queries.record(state, record)
+
+    def _record_of(self, step: Step) -> bytes | None:
+        owner = to_pseudonym(step.id or "")
+        if owner is None or step.type != "Patient":
+            return to_record(step.id or "")
+        with self._gateway.record_index.view(self._exchange.requester) as view:
+            found = view.written_by(self._gateway.submitter.owner).everything(
+                owner, None, ("Patient",)
+            )
+        return found[0] if found else None
+
+    async def _commit(
+        self,
+        changes: Sequence[_Change],
+        drafts: Sequence[tuple[Step, AccessRequest]],
+        mark: GatewayMark | None,
+        *,
+        is_guarded: bool,
+    ) -> dict[int, StepResult]:
+        """Commits the record `changes` and access requests (`drafts`) as one ledger transaction.
+        Returns the results by bundle entry index. `mark`, if given, records an HL7 v2 message as
+        accepted. Set `is_guarded` if the write depends on stored data, as a conditional create
+        does. Later guarded writes wait for its outcome, so that a retry creates no duplicates."""
+        if not changes and not drafts and mark is None:
+            return {}
+        gateway = self._gateway
+        sealed = {it.record: (it.destination, it.content) for it in changes if it.destination}
+        moves = Moves(self._exchange, sealed)
+        await moves.prepare()
+        destinations = [
+            to for to, _ in (*sealed.values(), *moves.moving) if not self._patients.is_new(to.owner)
+        ]
+
+        def compose(draft: Draft) -> None:
+            for each in changes:
+                _add(draft, each)
+            moves.add_to(draft)
+            for _, request in drafts:
+                draft.builder.add(request)
+            if mark is not None:
+                draft.builder.add(mark)
+            if is_guarded:
+                draft.send = gateway.pending_writes.send
+
+        limits = gateway.submitter.parameters()
+        room = min(limits.actions_max, limits.attachments_max) // 4
+        is_small = not moves.moving and len(changes) + len(drafts) <= room
+        async with gateway.record_index.being_written([each.record for each in changes]):
+            written = await gateway.writer.write(
+                destinations,
+                compose,
+                actor=self._exchange.requester.principal,
+                patients=self._patients.new,
+                has_room=is_small and any(each.category for each in destinations),
+            )
+            updated_ms = await self._exchange.in_thread(
+                lambda: self._update_index(changes, written.committed.height)
+            )
+        requests = {
+            step.entry.index: await self._request_result(step, each) for step, each in drafts
+        }
+        return {
+            each.step.entry.index: _written_result(each, updated_ms) for each in changes
+        } | requests
+
+    async def _request_result(self, step: Step, request: AccessRequest) -> StepResult:
+        stored = await self._exchange.in_thread(
+            lambda: ledger_resources.requested_consent(self._request, request)
+        )
+        fhir_id = str(stored.resource["id"])
+        return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
+
+    def _update_index(self, changes: Sequence[_Change], height: int) -> int:
+        """Adds the `changes` committed at `height` to the vault and the record index, and returns
+        their commit time in ms. A failure to add them is logged instead of raised, because the data
+        can be recovered from the chain."""
+        gateway, updated_ms = self._gateway, _time_of(self._exchange, height)
+        try:
+            deleted = [each.record for each in changes if each.step.action == "delete"]
+            gateway.record_index.add(self._index_items(changes, updated_ms), deleted)
+        except (Busy, OSError) as failure:
+            gateway.index_status.note_missed_write()
+            _LOG.error(
+                "a committed write will be indexed once the database recovers",
+                extra={"exception": type(failure).__name__},
+            )
+        return updated_ms
+
+    def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
+        written = [each for each in changes if each.step.action != "delete"]
+        with self._gateway.submitter.backend.store.snapshot() as snapshot:
+            state = DecodedState(snapshot)
+            targets = {each.record: target_of(state, each.record) for each in written}
+        item: list[IndexItem] = []
+        for each in written:
+            target, resource = targets[each.record], each.step.resource
+            assert target is not None, "a committed record is missing from the state"
+            assert resource is not None, "a written resource must have content"
+            item.append(
+                IndexItem(
+                    each.record, each.version, target.category, target.author, updated_ms, resource
+                )
+            )
+        return item
+
+
+def _check_put_creates(steps: Sequence[Step]) -> None:
+    """Raises `FhirProblem` if a PUT with an unused client-assigned id has an If-Match header, or
+    describes a patient who is already stored under another id."""
+    known = []
+    for step in steps:
+        request, place = step.entry.request, step.entry.request_expression
+        assert request is not None, "a validated bundle entry must have a request"
+        if request.new_client_id is not None and step.action != "create":
+            text = "a Patient with this patient number already exists under a different id"
+            fix = "update that Patient with PUT Patient?identifier=system|value"
+            known.append(Issue("conflict", "patient.other_id", text, (place("url"),), fix))
+        if step.action == "create" and request.if_match is not None:
+            text = "the resource does not exist"
+            raise problem(412, "record.other_version", text, place("ifMatch"))
+    if (error := problem_for(409, known)) is not None:
+        raise error
+
+
+def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None]:
+    return {relative(text) for _, text in references(resource_of(stored))}
+
+
+def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
+    text = "the referenced resource does not exist on this server"
+    issues = [Issue("not-found", "reference.unknown", text, (each.expression,)) for each in missing]
+    if (error := problem_for(422, issues)) is not None:
+        raise error
+
+
+def _without_ledger_data(entry: Entry) -> Entry:
+    """Strips what the gateway adds from the ledger on read: a Patient's merge links, or a patient's
+    response to a CarePlan, even if copied into a Goal. Clients send these back, and they must not
+    be stored."""
+    resource = entry.resource
+    if resource is not None and resource.get("resourceType") == "Patient":
+        return replace(entry, resource=without_links(resource))
+    if resource is None or resource.get("resourceType") not in {"CarePlan", "Goal"}:
+        return entry
+    return replace(entry, resource=without_ledger_extensions(resource))
+
+
+def _add(draft: Draft, change: _Change) -> None:
+    match change.step.action:
+        case "create":
+            assert change.destination is not None
+            draft.put(change.destination, change.content, change.record)
+        case "update":
+            assert change.destination is not None
+            draft.amend(change.destination, change.record, change.version, change.content)
+        case _:
+            draft.retract(change.record, change.version)
+
+
+def _time_of(context: Caller, height: int) -> int:
+    block = context.gateway.submitter.backend.store.block(height)
+    assert block is not None, "a committed block is missing from the store"
+    return block.header.timestamp_ms
+
+
+def _written_result(change: _Change, updated_ms: int) -> StepResult:
+    status = {"create": 201, "update": 200}.get(change.step.action, 204)
+    resource = None if change.step.action == "delete" else change.step.resource
+    fhir_id = record_id(change.record)
+    return StepResult(change.step, status, fhir_id, change.version, updated_ms, resource)
+
+
+def _unwritten_result(step: Step) -> StepResult:
+    """Returns the result of a bundle entry that writes nothing: a conditional create that found a
+    match, a create or delete that has already happened, or a read, which is executed elsewhere."""
+    return StepResult(step, 204 if step.action == "delete" else 200, step.id)
+
+
+async def unchanged_records(
+    context: Caller, updates: Mapping[bytes, tuple[str, bytes]]
+) -> dict[bytes, RecordEntry]:
+    """Finds the updates that change nothing, and returns their records' current ledger entries.
+
+    `updates` maps record ids to (type, content). The comparison reveals the stored content, so it
+    is authorized and logged as a read. Records that the caller may not read count as changed. If
+    the caller's token has no read scope, so do records that someone else wrote last.
+    """
+    backend = context.gateway.submitter.backend
+    contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
+
+    def of_equal_size() -> list[bytes]:
+        with backend.store.snapshot() as state:
+            return [
+                record
+                for record, (resource_type, content) in updates.items()
+                if (entry := queries.record(state, record)) is not None
+                and (context.may("r", resource_type) or entry.actor == context.requester.principal)
+                and contents.size(entry) == sealed_size(len(content))
+            ]
+
+    candidates = await context.in_thread(of_equal_size) if updates else []
+    if not candidates:
+        return {}
+    return {
+        each.record: each.entry
+        for each in await context.read([(record, None) for record in candidates])
+        if isinstance(each, Opened) and each.content == updates[each.record][1]
+    }

@@ -1,0 +1,1 @@
+"""Signs in staff and patients' apps."""

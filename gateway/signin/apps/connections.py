@@ -1,0 +1,225 @@
+"""The connections between patients and apps, with their codes and refresh tokens.
+
+An app exchanges an OAuth authorization code, and later refresh tokens, for access tokens. A
+connection has at most one valid secret: first its code, then its latest refresh token. Each secret
+starts with the connection's random ID. Only someone who has seen a secret knows that ID, so an
+invalid request with it, such as a reused token, suggests a leak and ends the connection (RFC 9700
+§4.14).
+"""
+
+import hmac
+import re
+import secrets
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from pathlib import Path
+from threading import Lock
+from typing import Final
+
+import msgspec
+
+from client.files import write_atomically
+from gateway.core.operator_file import OperatorFile
+from gateway.core.submitter import Submitter
+from gateway.database import Database, Rows, Schema, cursors
+from gateway.signin.apps.registry import read_apps
+from ledger import queries
+from ledger.access.decision import APP_PURPOSE
+from ledger.identity.proxies import covers, is_active
+from ledger.ids import grantee_of, owner_of
+from ledger.records.scopes import is_erased, scope_of
+from ledger.schema.consent import APPOINTMENT, CONSENT
+from ledger.state import decoded
+from node.api.auth.apps import OFFLINE_SCOPE, Approval
+from node.operator.directory import APPS_FILE
+
+SCHEMA: Final = Schema(
+    "apps",
+    1,
+    (
+        """CREATE TABLE app_connection (tag {bytes} PRIMARY KEY, consent {bytes} NOT NULL UNIQUE,
+            owner {bytes} NOT NULL, sealed {bytes} NOT NULL)""",
+        "CREATE INDEX app_connection_owner ON app_connection (owner)",
+    ),
+)
+CODE_LIFE_MS: Final = 60_000
+_ID_BYTES: Final = 16
+_SECRET: Final = re.compile("[0-9a-f]{96}")
+
+
+class Code(msgspec.Struct, frozen=True):
+    """The conditions for using an OAuth authorization code. Before `expires_ms`, the app must
+    present the same `redirect_uri`, and the secret whose hash is `challenge` (PKCE, RFC 7636)."""
+
+    redirect_uri: str
+    challenge: str
+    expires_ms: int
+
+
+class _Connection(msgspec.Struct, frozen=True):
+    """A patient's connection to an app. `digest` is the hash of the one secret that the app may use
+    next: first an authorization code, whose conditions are in `code`, and then a refresh token."""
+
+    approval: Approval
+    digest: bytes
+    code: Code | None
+
+
+class Connections:
+    """Stores the connections between patients and apps, one for each consent. Methods block, and
+    raise `DatabaseProblem`."""
+
+    def __init__(self, database: Database, submitter: Submitter, directory: Path) -> None:
+        database.declare(SCHEMA)
+        self._database = database
+        self._keys = database.keys
+        self._submitter = submitter
+        self._count_path, self._count_lock = directory / "app-changes", Lock()
+        self._count = 0
+        with suppress(OSError, ValueError):
+            self._count = int(self._count_path.read_bytes())
+        self.apps = OperatorFile(directory / APPS_FILE, read_apps)
+
+    def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
+        """Connects the app that a patient has approved, and returns its OAuth authorization code.
+        `challenge` is the app's PKCE code challenge. Any earlier connection under the same consent
+        ends. Returns None if the approval is no longer valid."""
+        code = Code(redirect_uri, challenge, self._submitter.clock.wall_ms() + CODE_LIFE_MS)
+        # Checked inside the transaction, so that an erasure cannot miss the new row.
+        with self._changing() as rows:
+            if not self._is_valid(approval):
+                return None
+            return self._renew(rows, secrets.token_bytes(_ID_BYTES), approval, code)
+
+    def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None:
+        """Checks and uses up the authorization code or refresh token in an app's token request
+        `form`.
+
+        Returns the connection's ID, the patient's approval and the next refresh token, which is
+        None unless the app may stay connected. Returns None if the request is denied.
+        """
+        is_code = form["grant_type"] == "authorization_code"
+        secret = form.get("code" if is_code else "refresh_token", "")
+        if not _SECRET.fullmatch(secret):
+            return None
+        connection = bytes.fromhex(secret)[:_ID_BYTES]
+        # Anyone can send this request, so a guess must not take the database's write lock.
+        with self._database.reading() as rows:
+            if self._find(rows, connection) is None:
+                return None
+        with self._changing() as rows:
+            found = self._find(rows, connection)
+            if found is None:
+                return None
+            is_expected = is_code == (found.code is not None) and self._matches(found, form)
+            if not (is_expected and hmac.compare_digest(found.digest, _digest(secret))):
+                rows.run("DELETE FROM app_connection WHERE tag = ?", (self._tag(connection),))
+                return None
+            approval = found.approval
+            if not self._is_valid(approval):
+                return None
+            following = self._renew(rows, connection, approval, None)
+        return connection, approval, following if OFFLINE_SCOPE in approval.scopes else None
+
+    def approval(self, connection: bytes) -> Approval | None:
+        """Returns the patient's approval of the app with this connection ID, or None if the
+        connection has ended or the approval is no longer valid."""
+        with self._database.reading() as rows:
+            found = self._find(rows, connection)
+        return found.approval if found is not None and self._is_valid(found.approval) else None
+
+    def has_origin(self, origin: str) -> bool:
+        """Returns whether an app in `apps.toml` runs at the web origin `origin`."""
+        return any(each.has_origin(origin) for each in self.apps.current().values())
+
+    def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
+        """Handles an erasure by deleting the app connections of the patient `owner`. Does nothing
+        if the erasure is limited to one `category` or `record`."""
+        if category is None and record is None:
+            with self._database.writing() as rows:
+                rows.run("DELETE FROM app_connection WHERE owner = ?", (self._tag(owner),))
+
+    @contextmanager
+    def _changing(self) -> Iterator[Rows]:
+        """Opens a database transaction that changes app connections.
+
+        These transactions are counted both in the database and in a file. If the database has the
+        lower count, it was restored from a backup. All connections then end, so that a spent
+        authorization code or refresh token cannot be reused.
+        """
+        with self._database.writing() as rows:
+            count = cursors.height(rows, SCHEMA.name)
+            if count < self._count:
+                rows.run("DELETE FROM app_connection")
+            count = max(count, self._count) + 1
+            cursors.advance(rows, SCHEMA.name, count)
+            yield rows
+        # The change has committed, so the app must get its new secret even if the disk is full.
+        with self._count_lock, suppress(OSError):
+            self._count = max(count, self._count)
+            write_atomically(self._count_path, b"%d" % self._count)
+
+    def _matches(self, found: _Connection, form: Mapping[str, str]) -> bool:
+        client_id, code = grantee_of(found.approval.consent).hex(), found.code
+        if code is None:
+            # SMART lets an app omit its ID when it refreshes.
+            return form.get("client_id", client_id) == client_id
+        challenge = urlsafe_b64encode(_digest(form.get("code_verifier", ""))).decode().rstrip("=")
+        sent = form.get("client_id"), form.get("redirect_uri"), challenge
+        is_fresh = self._submitter.clock.wall_ms() < code.expires_ms
+        return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
+
+    def _is_valid(self, approval: Approval) -> bool:
+        """Returns whether a patient's approval of an app still holds: the app is in `apps.toml`,
+        the consent is active, and the patient or proxy who granted it has the same key and may
+        still read the records that it covers."""
+        consent, person, at_ms = approval.consent, approval.person, self._submitter.next_block_ms()
+        patient = owner_of(consent)
+        with self._submitter.backend.store.snapshot() as snapshot:
+            state = decoded(snapshot)
+            entry, appointment = (
+                CONSENT.get(state, consent),
+                APPOINTMENT.get(state, patient, person),
+            )
+            if entry is None or entry.granted_by != person or not entry.is_active(at_ms):
+                return False
+            may_read = person == patient or (
+                appointment is not None
+                and is_active(appointment, at_ms)
+                and all(covers(appointment, it, entry.categories) for it in ("consent", "read"))
+            )
+            return (
+                may_read
+                and (entry.effect, entry.data_period) == ("permit", None)
+                and APP_PURPOSE in entry.covered_purposes
+                and approval.key in queries.sender_keys(state, person, at_ms)
+                and not is_erased(scope_of(state, patient), None)
+                and grantee_of(consent) in self.apps.current()
+            )
+
+    def _find(self, rows: Rows, connection: bytes) -> _Connection | None:
+        tag = self._tag(connection)
+        row = rows.one("SELECT sealed FROM app_connection WHERE tag = ?", (tag,))
+        if row is None:
+            return None
+        return msgspec.msgpack.decode(self._keys.open(row[0], "app", tag), type=_Connection)
+
+    def _renew(self, rows: Rows, connection: bytes, approval: Approval, code: Code | None) -> str:
+        """Stores an app's connection with a new secret, and returns the secret. It is an
+        authorization code with the conditions in `code`, or a refresh token if `code` is None."""
+        secret, tag = connection.hex() + secrets.token_hex(32), self._tag(connection)
+        plain = msgspec.msgpack.encode(_Connection(approval, _digest(secret), code))
+        consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))
+        rows.run("DELETE FROM app_connection WHERE consent = ?", (consent,))
+        row = (tag, consent, owner, self._keys.seal(plain, "app", tag))
+        rows.run("INSERT INTO app_connection VALUES (?, ?, ?, ?)", row)
+        return secret
+
+    def _tag(self, value: bytes) -> bytes:
+        return self._keys.tag("app", value)
+
+
+def _digest(secret: str) -> bytes:
+    return sha256(secret.encode(errors="replace")).digest()

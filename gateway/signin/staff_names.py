@@ -1,0 +1,183 @@
+"""Discloses to patients the names of the staff who read their records.
+
+The chain identifies people only by random IDs, so names come from an operator's file or from the
+identity provider. On a staff member's first read of a patient's data, their name is sealed to the
+patient and the patient's proxies. It is sealed again whenever the patient's keys change.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from chain.errors import Rejected
+from client.crypto.category import Recipient
+from gateway.core.follower import FollowedBlock
+from gateway.core.operator_file import OperatorFile, by_principal
+from gateway.core.submitter import Submitter
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.keys.key_grants import may_have_access
+from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
+from gateway.signin.apps.registry import App
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.actions import Action
+from ledger.identity.key_changes import changed_ms
+from ledger.identity.proxies import is_active
+from ledger.ids import access_id, owner_of
+from ledger.records.scopes import is_erased, scope_of
+from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
+from ledger.state import DecodedState, decoded
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+STAFF_NAMESPACE: Final = "staff names"
+NAME_LENGTH_MAX: Final = 200
+PROXIES_MAX: Final = 16
+"""A reader's name is sealed to the patient and to at most this many of the patient's proxies."""
+APPOINTMENTS_SCAN_MAX: Final = 1_024
+"""The maximum number of appointments, including ended ones, that are read to find a patient's
+proxies."""
+TRANSACTION_NAMES_MAX: Final = 16
+
+
+class StaffNames:
+    """Staff names by principal ID. They come from the node's `staff.toml` or else from the identity
+    provider, whose names are saved at sign-in. The names of patients' apps are included."""
+
+    def __init__(
+        self, path: Path, signed_in: EncryptedMap, apps: Callable[[], Mapping[bytes, App]] = dict
+    ) -> None:
+        self._signed_in = signed_in
+        self._file = OperatorFile(path, read_names)
+        self._apps = apps
+
+    def current(self) -> Mapping[bytes, str]:
+        """Returns all known staff names by principal ID. Blocking."""
+        names = {principal: name.decode() for principal, name in self._signed_in.items()}
+        apps = {principal: app.name for principal, app in self._apps().items()}
+        return {**names, **self._file.current(), **apps}
+
+    def name_of(self, principal: bytes) -> str | None:
+        """Returns the name of one staff member, or None if it is unknown. Blocking."""
+        if (app := self._apps().get(principal)) is not None:
+            return app.name
+        if (name := self._file.current().get(principal)) is not None:
+            return name
+        raw = self._signed_in.get(principal)
+        return None if raw is None else raw.decode()
+
+    def keep(self, principal: bytes, name: str) -> None:
+        """Stores a name supplied by the identity provider. Blocking."""
+        raw = name[:NAME_LENGTH_MAX].encode(errors="replace")
+        if self._signed_in.get(principal) != raw:
+            self._signed_in.put(principal, raw)
+
+
+def read_names(raw: bytes) -> dict[bytes, str]:
+    """Parses a staff names file. Raises `ValueError` with a message that reveals no names."""
+    names = by_principal(raw)
+    for principal, name in names.items():
+        if not isinstance(name, str) or not 1 <= len(name) <= NAME_LENGTH_MAX:
+            raise ValueError(
+                f"principal {principal.hex()} needs a name of 1 to {NAME_LENGTH_MAX} characters"
+            )
+    return names
+
+
+class _Introduction(NamedTuple):
+    """A staff member's `name`, to be sealed to `readers`: a patient and the patient's proxies.
+    `access` is the ID of a logged read of that patient's records by the staff member."""
+
+    access: bytes
+    name: str
+    readers: tuple[Recipient, ...]
+
+
+class ReaderIntroducer:
+    """A block consumer that discloses readers' names to the patients whose records they read."""
+
+    name = "introduce"
+    kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog}
+
+    def __init__(self, submitter: Submitter, staff: StaffNames) -> None:
+        self._submitter = submitter
+        self._staff = staff
+
+    def wants(self, block: FollowedBlock) -> bool:
+        if any(type(each.action) in KEY_CHANGES for each in block.actions):
+            return True
+        state, member = self._submitter.backend.store.state, self._submitter.member
+        return may_have_access(state, block, lambda entry: entry.organization == member)
+
+    async def consume(self, block: FollowedBlock) -> None:
+        """Sends each patient the encrypted names of this organization's staff who read their
+        records in `block`."""
+        due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
+        for start in range(0, len(due), TRANSACTION_NAMES_MAX):
+            part = due[start : start + TRANSACTION_NAMES_MAX]
+            if not await self._introduce(part):
+                await asyncio.gather(*(self._introduce([each]) for each in part))
+
+    def _find_pending(self, block: FollowedBlock) -> list[_Introduction]:
+        with self._submitter.backend.store.snapshot() as snapshot:
+            return list(self._pending(decoded(snapshot), block))
+
+    def _pending(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
+        seen: set[tuple[bytes, bytes]] = set()
+        for access, actor in _accesses(state, block):
+            patient = owner_of(access)
+            entry = patient_queries.access(state, access)
+            assert entry is not None, "a committed access is missing from the state"
+            if entry.organization != self._submitter.member or (patient, actor) in seen:
+                continue
+            seen.add((patient, actor))
+            known = patient_queries.reader(state, patient, actor)
+            if known is not None and known.introduced_ms > changed_ms(state, patient):
+                continue
+            if (name := self._staff.name_of(actor)) is None:
+                continue
+            readers = self._readers(state, patient)
+            if any(each.key for each in readers) and not is_erased(scope_of(state, patient), None):
+                yield _Introduction(access, name, readers)
+
+    def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
+        """Returns the patient and the patient's active proxies as key recipients."""
+        at_ms = self._submitter.next_block_ms()
+        appointments = APPOINTMENT.page(state, patient, APPOINTMENTS_SCAN_MAX)
+        proxies = [proxy for proxy, entry in appointments if is_active(entry, at_ms)]
+        people = [patient, *proxies[:PROXIES_MAX]]
+        found = [(each, queries.principal(state, each)) for each in people]
+        return tuple(
+            Recipient(each, entry.encryption_key) for each, entry in found if entry is not None
+        )
+
+    async def _introduce(self, due: Sequence[_Introduction]) -> bool:
+        """Commits the staff names in `due` to the chain, each sealed to the patient whose records
+        that person read. Returns False if the ledger rejected the transaction."""
+        builder = self._submitter.builder()
+
+        def seal() -> None:
+            for each in due:
+                note = builder.note(each.name, owner_of(each.access), each.readers)
+                builder.add(ReaderIntroduce(each.access, note))
+
+        await self._submitter.backend.in_thread(seal)
+        try:
+            await self._submitter.commit(builder)
+        except Rejected as error:
+            # The patient's records were erased in the meantime.
+            _LOG.info("the ledger rejected a reader's name: %s", error.code)
+            return False
+        return True
+
+
+def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
+    """Yields (access ID, reader ID) for each read whose reader's name may have to be sealed to the
+    patient: the reads logged in `block`, and all reads of patients who got new keys in it."""
+    for each in block.actions:
+        if isinstance(each.action, AccessLog):
+            yield access_id(each.action.access, block.timestamp_ms), each.action.actor
+    for patient in principals_with_new_keys(state, block):
+        for key, raw in state.scan(ACCESS.prefix + patient):
+            yield key.removeprefix(ACCESS.prefix), ACCESS.decode(raw).actor

@@ -1,0 +1,1 @@
+"""What a node reports about itself: readiness, warnings, activity and metrics."""

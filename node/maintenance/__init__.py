@@ -1,0 +1,1 @@
+"""Exports, imports and inspects a node's chain."""

@@ -1,0 +1,160 @@
+"""Imports a chain export into a stopped node, without executing its transactions.
+
+The source is not trusted. A quorum's certificate vouches for each header, and the headers' roots
+cover the transactions, results, validator sets and state. The store's indexes are rebuilt locally.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import NoReturn
+
+from chain.block import result_root
+from chain.errors import InvalidMessage
+from chain.genesis import GENESIS
+from chain.lineage import check_step, recovered
+from chain.merkle import MerkleTree
+from chain.transaction import SIGNED, merkle_leaf
+from chain.validators import ValidatorSet
+from node.assembly import begin_chain
+from node.maintenance.chain_file import ChainEntry, ChainReader, execute_export, export_frames
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory, describe_invalid
+from node.operator.errors import ChainExists, DiskFull, VerificationFailed
+from node.process.disk_space import disk_capacity
+from storage.blocks import block_changes
+from storage.unfinished import UnfinishedStore
+
+
+class ChainImport:
+    """Imports a chain into `directory`, resuming any interrupted import. Call `add_blocks`,
+    `add_state` and `finish` in this order. Each raises `VerificationFailed` for a bad source."""
+
+    def __init__(
+        self, directory: Directory, config: NodeConfig, trusted: tuple[int, bytes] | None
+    ) -> None:
+        """`trusted` is a (height, block hash) that the chain must contain. Raises `ChainExists` if
+        `directory` already has a chain."""
+        if directory.data_path.exists():
+            raise ChainExists(f"{directory.data_path} already exists")
+        self._genesis, self._members = directory.genesis(), directory.members()
+        self._recovered = recovered(None if self._members is None else self._members.checkpoint)
+        self._trusted, self._config, self._path = trusted, config, directory.path
+        self._store = UnfinishedStore(
+            directory.data_path,
+            self._genesis.parameters.state_buckets,
+            partial(begin_chain, genesis=self._genesis),
+            "snappy" if config.leveldb_compression == "snappy" else None,
+        )
+        self.tip = self._store.tip()
+        """The header of the last block that has been verified and stored."""
+        stored = self._store.validators_at(self.tip.height + 1)
+        self._validators = ValidatorSet.decode(stored) if stored else self._genesis.validators
+
+    def add_blocks(self, reader: ChainReader, progress: Callable[[int], None]) -> None:
+        """Verifies and stores the blocks not yet imported. Calls `progress` with each height."""
+        reader.check_network(self._genesis)
+        if self._store.genesis() != GENESIS.encode(self._genesis):
+            raise VerificationFailed(f"{self._store.path} belongs to another network")
+        if reader.head.height < self.tip.height:
+            raise reader.failure(f"the source has only {reader.head.height} blocks")
+        for height, entry in reader.blocks():
+            if height > self.tip.height:
+                try:
+                    self._add(entry)
+                except InvalidMessage as error:
+                    raise reader.failure(describe_invalid(error)) from None
+            progress(height)
+        self._check_history()
+
+    def add_state(self, reader: ChainReader, advance: Callable[[int], None]) -> None:
+        """Stores the export's state entries, which `finish` verifies later. `advance` is called
+        with the number of entries in each page.
+
+        The state's size is not known in advance, so a hostile source could send entries forever.
+        Raises `DiskFull` once less than `storage.reserve_bytes` is free.
+        """
+        for page in reader.state():
+            _, free = disk_capacity(self._path, self._config.storage_quota_bytes)
+            if free < self._config.storage_reserve_bytes:
+                raise DiskFull(
+                    f"{reader.place}: the disk has only {free >> 20} MiB free",
+                    why="the disk is too small for the state, or the source sends invalid data",
+                    fix=f"enlarge the disk or use another source, and delete {self._store.path}",
+                )
+            self._store.add_state(page)
+            advance(len(page))
+
+    def finish(self, progress: Callable[[int], None]) -> bool:
+        """Returns whether the imported state matches the last block's state root. If it does, makes
+        the imported store the node's `data/` directory. The state is hashed in 256 parts, and
+        `progress` is called with the number of parts done."""
+        return self._store.finish(progress)
+
+    def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
+        """Explains why the imported state does not match the last block, by raising
+        `VerificationFailed` for its first incorrect entry.
+
+        Finding that entry requires executing all blocks. `progress` is called with each height.
+        """
+        store, genesis, last = self._store, self._genesis, self.tip.height
+
+        def frames() -> Iterator[bytes]:
+            exported = export_frames(store, genesis, range(1, last + 1), store.state())
+            for number, frame in enumerate(exported):
+                progress(min(number, last))
+                yield frame
+
+        checkpoint = None if self._members is None else self._members.checkpoint
+        execute_export(ChainReader(frames()), genesis, None, checkpoint, store.path)
+        raise VerificationFailed(f"the state does not match block {last}")
+
+    def how_to_continue(self) -> str:
+        """Returns advice that tells the operator how to resume or restart a failed import."""
+        return (
+            "run the command again, preferably with another member's node or export; it continues "
+            f"after block {self.tip.height}. To start from genesis, delete {self._store.path}"
+        )
+
+    def close(self) -> None:
+        self._store.close()
+
+    def _add(self, entry: ChainEntry) -> None:
+        block, results, following = entry.block, entry.results, entry.next_validators
+        header, validators = block.header, self._validators
+        if (header.height, header.parent_hash) != (self.tip.height + 1, self.tip.hash):
+            raise InvalidMessage("block.other_parent", "header")
+        check_step(header, entry.certificate, validators, self._genesis, self._recovered, "")
+        if self._members is not None:
+            self._members.checkpoint.check_header(header)
+        if following is not None:
+            validators = ValidatorSet.decode(following)
+        changes = header.next_validators_hash != header.validators_hash
+        if validators.hash != header.next_validators_hash or changes != (following is not None):
+            raise InvalidMessage("chain.other_validators", "next_validators")
+        signed = [SIGNED.decode(raw) for raw in block.transactions]
+        ids = [each.id for each in signed]
+        leaves = [merkle_leaf(id_, each.signature) for id_, each in zip(ids, signed, strict=True)]
+        if MerkleTree(leaves).root != header.transaction_root:
+            raise InvalidMessage("chain.other_transactions", "transactions")
+        if len(results) != len(ids) or result_root(results) != header.result_root:
+            raise InvalidMessage("chain.other_results", "results")
+        before = self._store.transactions_count()
+        writes = block_changes(block, entry.certificate, results, following, ids, before)
+        self._store.add_block(header.height, writes)
+        self.tip, self._validators = header, validators
+
+    def _check_history(self) -> None:
+        """Checks all imported blocks against any block hash and checkpoint that the operator
+        supplied. This includes blocks from an interrupted import, which may have run without
+        them."""
+        if self._trusted is not None:
+            height, block_hash = self._trusted
+            if self._store.height_of(block_hash) != height:
+                raise VerificationFailed(f"block {height}: the chain lacks the trusted block")
+        if self._members is not None:
+            checkpoint = self._members.checkpoint
+            header = self._store.header(checkpoint.header.height) or self.tip
+            try:
+                checkpoint.check_history(header, self._store.lineage_steps(header.height))
+            except InvalidMessage as error:
+                raise VerificationFailed(error.cause) from None

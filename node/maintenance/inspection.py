@@ -1,0 +1,194 @@
+"""Checks a stopped node's directory for damage, without changing it.
+
+Everything is read in place. Opening a store normally repairs it, so LevelDB's writes are redirected
+to a temporary directory, and all other writes are discarded.
+"""
+
+import os
+import shutil
+import tempfile
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis
+from consensus.votes import VOTE_RECORD
+from node.blocks.objects import connect, fix_for
+from node.operator.directory import Directory
+from node.operator.errors import store_error
+from storage.attachments import AttachmentStore
+from storage.disk import UnchangedDisk
+from storage.errors import AttachmentDamaged, ObjectStoreProblem, StoreDamaged, StoreProblem
+from storage.integrity import open_over
+from storage.leveldb import LevelKeyValues
+from storage.votes import VoteStore
+
+STEPS: Final = 256
+"""The number of steps in which progress is reported while checking attachments for damage."""
+SCRATCH_BYTES_MIN: Final = 256 << 20
+"""The free space needed to put temporary files in a node's directory while checking it."""
+LISTED_MAX: Final = 10
+"""The maximum number of damaged attachments that a report lists."""
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """The result of checking the chain, votes or attachments. `problem` is None if intact."""
+
+    name: str
+    found: dict[str, Any]
+    problem: str | None
+    fix: str = ""
+
+
+def inspect_directory(
+    directory: Directory, progress: Callable[[int], None], *, deep: bool = False
+) -> list[Part]:
+    """Checks the chain, vote record and attachments. With `deep`, also reads the contents of the
+    attachments, and calls `progress` with the number of steps done, out of `STEPS`."""
+    chain = _chain(directory, directory.genesis())
+    attachments = _attachments(directory, progress, deep=deep)
+    found, warnings = attachments.found, []
+    if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
+        warnings.append(
+            "attachments/ has content of blocks that data/ lacks, which no erasure reaches. If "
+            "those blocks are lost, recover any records that you need, then delete DIR/attachments."
+        )
+    if "unnamed_objects" in found:
+        warnings.append(
+            "No known block refers to the unnamed objects, so no erasure reaches them. If the node "
+            "has caught up, delete them from the object store once their records are recovered."
+        )
+    if warnings:
+        found["warning"] = " ".join(warnings)
+    return [chain, _votes(directory), attachments]
+
+
+@contextmanager
+def _database(directory: Directory, path: Path) -> Iterator[LevelKeyValues]:
+    # LevelDB may start a compaction, which can be too large for a temporary directory in memory.
+    has_room = shutil.disk_usage(directory.path).free >= SCRATCH_BYTES_MIN
+    parent = directory.path if has_room and os.access(directory.path, os.W_OK) else None
+    with (
+        tempfile.TemporaryDirectory(prefix="medlock-inspect-", dir=parent) as scratch,
+        closing(LevelKeyValues.open_unchanged(path, Path(scratch))) as pairs,
+    ):
+        yield pairs
+
+
+def _chain(directory: Directory, genesis: Genesis) -> Part:
+    path = directory.data_path
+    if not path.exists():
+        return Part("chain", {}, None, "the node has not run yet")
+    try:
+        with (
+            _database(directory, path) as pairs,
+            closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
+        ):
+            tip = store.tip()
+            assert tip is not None, "the store has no genesis block"
+            changes = store.lineage(tip.header.height + 1)
+    except StoreProblem as problem:
+        return _damaged("chain", {}, problem, directory)
+    found = {
+        "chain_id": tip.header.chain_id,
+        "height": tip.header.height,
+        "block_hash": tip.header.hash.hex(),
+        "state_root": tip.header.state_root.hex(),
+        "timestamp_ms": tip.header.timestamp_ms,
+        "proposer": tip.header.proposer,
+        "validator_changes": changes,
+    }
+    return Part("chain", found, None)
+
+
+def _votes(directory: Directory) -> Part:
+    with closing(VoteStore(directory.votes_path, UnchangedDisk())) as votes:
+        stored = votes.load()
+    if stored.condition != "ok":
+        return Part(
+            "votes",
+            {"condition": stored.condition},
+            f"the vote record is {stored.condition}",
+            "the node abstains from voting until it is past every height at which it may have "
+            "voted",
+        )
+    found: dict[str, Any] = {"condition": "ok", "blocks": len(stored.blocks)}
+    if stored.record is not None:
+        try:
+            record = VOTE_RECORD.decode(stored.record)
+        except InvalidMessage as error:
+            return Part("votes", found, f"cannot decode the vote record: {error.code}")
+        found |= {"height": record.height, "view": record.view, "committed": record.committed}
+    return Part("votes", found, None)
+
+
+def _damaged(name: str, found: dict[str, Any], problem: StoreProblem, directory: Directory) -> Part:
+    explained = store_error(problem, directory.path)
+    return Part(name, found, explained.cause, explained.fix)
+
+
+def _attachments(directory: Directory, progress: Callable[[int], None], *, deep: bool) -> Part:
+    source = directory.attachments_path
+    sizes = [each.stat().st_size for each in source.rglob("*") if each.is_file()]
+    found: dict[str, Any] = {"files": len(sizes), "bytes": sum(sizes)}
+    if not sizes:
+        return Part("attachments", found, None, "the node has not run yet")
+    try:
+        with (
+            _database(directory, source / "index") as pairs,
+            closing(
+                AttachmentStore.open(source, lambda: 0, disk=UnchangedDisk(), pairs=pairs)
+            ) as attachments,
+        ):
+            found["height"] = attachments.position.height
+            missing = found["missing"] = attachments.missing
+            found["contents"] = "hashed" if deep else "not read; use --deep to hash them"
+            if deep and (unnamed := _open_objects(directory, attachments)):
+                found["unnamed_objects"] = unnamed
+            if deep and (damaged := _damaged_contents(attachments, progress)):
+                found["damaged"] = damaged[:LISTED_MAX]
+                what = f"{len(damaged)} attachments do not match their hashes"
+                raise StoreDamaged("attachments.damaged", what)
+    except StoreProblem as problem:
+        return _damaged("attachments", found, problem, directory)
+    except ObjectStoreProblem as problem:
+        found["contents"] = "not all read"
+        return Part(
+            "attachments", found, f"cannot read the objects: {problem.what}", fix_for(problem)
+        )
+    if missing:
+        problem_text = f"{missing} attachments referenced by blocks are missing"
+        return Part(
+            "attachments", found, problem_text, "start the node to fetch them from its peers"
+        )
+    return Part("attachments", found, None)
+
+
+def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[str]:
+    """Lets the attachment store `attachments` read from the node's object store, if there is one.
+    Returns the hex hashes of the objects there that are not committed attachments."""
+    if not (directory.objects_path.exists() or any(attachments.moved())):
+        return []
+    config = directory.load_config({}, os.environ).config
+    if (objects := connect(directory, config, directory.card().id)) is None:
+        return []
+    objects.check()
+    attachments.read_object = objects.read
+    return [each.hex() for each, _ in objects.listing() if not attachments.committed([each])]
+
+
+def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:
+    """Reads every attachment, and returns the hashes of those whose content is damaged."""
+    damaged = []
+    for digest in attachments.stored():
+        progress(digest[0])
+        try:
+            deque(attachments.stream(digest), maxlen=0)
+        except AttachmentDamaged:
+            damaged.append(digest.hex())
+    return damaged
