@@ -38,9 +38,14 @@ nav:
       - Supply chain tutorial: supply.md
       - python-api.md
   - Guides:
-      - Operators: [operating.md, membership.md, gateway.md, regions.md]
+      - Operators: [operating.md, runbooks.md, membership.md, gateway.md, regions.md]
       - Administrators: [keys.md, sign-in.md]
-      - Integrators: [fhir.md, hl7v2.md, epcis.md, patient-api.md, testing-on-medlock.md]
+      - Integrators:
+          - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-bulk.md]
+          - hl7v2.md
+          - epcis.md
+          - patient-api.md
+          - testing-on-medlock.md
       - Patients and staff: [web-app.md]
   - Concepts:
       - privacy.md

@@ -1,4 +1,4 @@
-# Prometheus alerts for nodes that are scraped as the job "medlock" (docs/operating.md).
+# Prometheus alerts for nodes that are scraped as the job "medlock" (docs/runbooks.md).
 # There is no alert on the age of the last block, because an idle network makes no blocks.
 groups:
   - name: medlock

@@ -1,6 +1,6 @@
 """The code systems, identifier systems and extensions used in the gateway's resources.
 
-Standard FHIR names are used where they exist; the rest are URNs, listed in docs/fhir.md. Members
+Standard FHIR names are used where they exist; the rest are URNs, listed in the FHIR guide. Members
 and principals are referenced by identifier (FHIR R4 §2.3.0.3), because the chain does not know a
 hospital's Organization and Practitioner resources.
 """

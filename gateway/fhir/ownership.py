@@ -2,7 +2,7 @@
 
 A record's id starts with its owner, and only that owner's category keys open it, so this is decided
 before ids are assigned. A mistake would expose a record to the wrong patient or to every member, so
-a resource with conflicting evidence is rejected. docs/fhir.md describes the rules.
+a resource with conflicting evidence is rejected. docs/fhir-patients.md describes the rules.
 """
 
 from collections import defaultdict

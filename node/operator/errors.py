@@ -439,7 +439,7 @@ class OtherHistory(OperatorError):
     why = "validators were restored from older copies and voted again, so the chain has forked"
     fix = (
         "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
-        "agree with the other members on one history (docs/operating.md#resolve-a-fork)"
+        "agree with the other members on one history (docs/runbooks.md#resolve-a-fork)"
     )
 
 

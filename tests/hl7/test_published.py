@@ -77,7 +77,7 @@ async def test_capability_statement_has_every_r4_parameter(
     assert announced - published == {each[:3] for each in US_CORE} | {
         ("Bundle", "patient", "reference")
     }
-    page = (Path(__file__).parents[2] / "docs" / "fhir.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "fhir-search.md").read_text()
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
 
 

@@ -38,8 +38,8 @@ def console_blocks(text: str) -> list[list[Command]]:
 
 
 def runbook(title: str) -> list[list[Command]]:
-    """Returns the console blocks, indented or not, of a runbook in the operator's guide."""
-    text = (ROOT / "docs" / "operating.md").read_text("utf-8").split(f"\n### {title}\n")[1]
+    """Returns the console blocks, indented or not, of a runbook."""
+    text = (ROOT / "docs" / "runbooks.md").read_text("utf-8").split(f"\n## {title}\n")[1]
     return console_blocks(re.sub(r"(?m)^    ", "", re.split(r"\n##+ ", text)[0]))
 
 

@@ -1,4 +1,4 @@
-"""docs/fhir.md matches the code's types, error codes, limits and URNs."""
+"""The FHIR guide matches the code's types, error codes, limits and URNs."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,7 @@ from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX
 from ledger.schema.fields import CATEGORIES_MAX
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs" / "fhir.md").read_text()
+PAGE = "".join(page.read_text() for page in sorted(ROOT.glob("docs/fhir*.md")))
 CODE = re.compile(r'"((?:fhir|bundle|consent|condition|reference|json)\.[a-z_0-9]+)"')
 
 

@@ -28,7 +28,7 @@ from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8").partition("\n## Runbooks\n")[0]
+GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
 

@@ -1,4 +1,4 @@
-"""`smart-fetch`, an independent Bulk Data client, exports for research as docs/fhir.md shows."""
+"""`smart-fetch`, an independent Bulk Data client, exports for research as the FHIR guide shows."""
 
 import asyncio
 import gzip
