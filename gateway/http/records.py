@@ -17,9 +17,9 @@ from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
 from gateway.http.app_key import gateway_of
-from gateway.http.fhir import errors
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
+from gateway.repository import errors
 from gateway.repository.resources import document_reference
 from ledger.access.decision import Actor, is_suspended
 from ledger.access.patient_queries import care_plan_versions

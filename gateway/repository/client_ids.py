@@ -30,9 +30,9 @@ from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.search.query import Query, parse_query
 from gateway.gateway import Gateway
 from gateway.http.fhir.context import RequestContext
-from gateway.http.fhir.errors import ledger_only
 from gateway.index.erased_names import is_erased_record
 from gateway.index.search.tables import SUFFIX_BYTES
+from gateway.repository.errors import ledger_only
 from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.ids import new_record_id, owner_of

@@ -18,13 +18,13 @@ from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import PAGE
 from gateway.fhir.supported import LASTING_TYPES, SUPPORTED
 from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.errors import unknown
 from gateway.http.fhir.inputs import Inputs
 from gateway.http.fhir.reads import known_type, resolved_id
 from gateway.http.fhir.searches import search_entry, warning_entries
 from gateway.index.search.search import Compartment
 from gateway.records.reading import Opened
 from gateway.repository.client_ids import parse_search
+from gateway.repository.errors import unknown
 from gateway.repository.limits import EVERYTHING_RECORDS_MAX
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import (

@@ -47,11 +47,11 @@ from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.fhir.search.ranges import OPEN_HIGH_MS
 from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.errors import ledger_only, unknown
 from gateway.index.record_index_view import View
 from gateway.index.search.search import find_among
 from gateway.records.reading import Opened
 from gateway.repository import patient_searches
+from gateway.repository.errors import ledger_only, unknown
 from gateway.repository.limits import LEDGER_SCAN_MAX
 from gateway.repository.resources import Parties, resource_of, to_response_resource
 from gateway.repository.search_results import (

@@ -16,10 +16,10 @@ from gateway.fhir.patches import patch_in, patched
 from gateway.fhir.planning import Lookup, lookups
 from gateway.fhir.validation import validate
 from gateway.http.fhir.context import RequestContext
-from gateway.http.fhir.errors import unknown
 from gateway.http.fhir.reads import resolve_record
 from gateway.records.reading import Opened
 from gateway.repository.conditions import match_entries
+from gateway.repository.errors import unknown
 from gateway.repository.limits import DOCUMENT_BYTES_MAX
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.resources import resource_of

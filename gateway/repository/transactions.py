@@ -29,7 +29,6 @@ from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import referenced_records
 from gateway.http.fhir.context import Caller, RequestContext, Resource
-from gateway.http.fhir.errors import unknown
 from gateway.index.record_index import IndexItem
 from gateway.records.contents import Contents
 from gateway.records.reading import Opened
@@ -37,6 +36,7 @@ from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditions import match_entries
+from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited

@@ -25,13 +25,13 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.references import relative
 from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
 from gateway.http.fhir.context import RequestContext, Resource, resource_response, version_headers
-from gateway.http.fhir.errors import unknown
 from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
 from gateway.http.fhir.reads import resolve_record, version_in_path
 from gateway.http.fhir.writes import check_query, check_valid
 from gateway.index.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
 from gateway.repository.client_ids import resolve_references
+from gateway.repository.errors import unknown
 from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.repository.transactions import TransactionWriter
 from ledger.ids import new_record_id

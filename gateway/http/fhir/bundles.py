@@ -21,11 +21,12 @@ from gateway.fhir.outcome import FhirProblem, outcome, problem
 from gateway.fhir.planning import EntryNames, Lookup
 from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.supported import Interaction
-from gateway.http.fhir import errors, reads
+from gateway.http.fhir import reads
 from gateway.http.fhir.context import RequestContext, Resource
 from gateway.http.fhir.negotiation import version_in
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
 from gateway.http.fhir.writes import check_query, execute, representation
+from gateway.repository import errors
 from gateway.repository.client_ids import is_client_id
 from gateway.repository.conditions import with_ids
 from gateway.repository.transactions import StepResult

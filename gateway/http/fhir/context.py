@@ -23,7 +23,6 @@ from gateway.fhir.outcome import Issue, problem
 from gateway.fhir.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
-from gateway.http.fhir import errors
 from gateway.http.fhir.negotiation import (
     CONTENT_TYPE,
     JSON_TYPES,
@@ -37,6 +36,7 @@ from gateway.index.record_index_view import View
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
+from gateway.repository import errors
 from gateway.repository.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE
 from ledger.access.task_queries import joined_from

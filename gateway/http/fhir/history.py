@@ -16,7 +16,6 @@ from gateway.fhir.identity import etag, instant, record_id
 from gateway.fhir.outcome import outcome as operation_outcome
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
-from gateway.http.fhir import errors
 from gateway.http.fhir.context import RequestContext, Resource
 from gateway.http.fhir.inputs import Inputs
 from gateway.http.fhir.reads import (
@@ -28,7 +27,7 @@ from gateway.http.fhir.reads import (
 )
 from gateway.http.fhir.searches import searchable_types
 from gateway.records.reading import Opened
-from gateway.repository import patient_searches
+from gateway.repository import errors, patient_searches
 from gateway.repository.limits import HISTORY_VERSIONS_MAX
 from gateway.repository.resources import to_response_resource
 from ledger import queries

@@ -16,11 +16,11 @@ from gateway.fhir.search.query import Query, parse_query
 from gateway.fhir.search.summary import subset
 from gateway.fhir.supported import SUPPORTED, Interaction
 from gateway.http.fhir.context import RequestContext, Resource, resource_response, version_headers
-from gateway.http.fhir.errors import unknown
 from gateway.http.fhir.negotiation import if_none_match
 from gateway.records.reading import Opened
 from gateway.repository import ledger_resources
 from gateway.repository.client_ids import is_client_id, readable_id
+from gateway.repository.errors import unknown
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import index_batch, open_missing
 

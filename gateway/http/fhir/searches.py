@@ -17,12 +17,11 @@ from gateway.fhir.search.parameters import find_parameter
 from gateway.fhir.search.query import PAGE, Query, combined
 from gateway.fhir.search.summary import subset
 from gateway.fhir.supported import SUPPORTED
-from gateway.http.fhir import errors
 from gateway.http.fhir.context import RequestContext, Resource
 from gateway.http.fhir.reads import check_interaction, known_type
 from gateway.index.record_index_view import View
 from gateway.records.reading import Opened
-from gateway.repository import ledger_resources
+from gateway.repository import errors, ledger_resources
 from gateway.repository.client_ids import parse_search
 from gateway.repository.ledger_resources import LEDGER_TYPES
 from gateway.repository.patient_searches import log_search

@@ -17,9 +17,9 @@ from gateway.fhir.meta import is_ledgers
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway
-from gateway.http.fhir.errors import to_problem
 from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.reading import Listed, Opened
+from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
 from gateway.repository.resources import resource_of
 from ledger import queries

@@ -14,10 +14,10 @@ from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.query import decode_pairs
 from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.errors import unknown
 from gateway.http.fhir.inputs import Inputs
 from gateway.records.reading import Opened
 from gateway.repository.client_ids import parse_search
+from gateway.repository.errors import unknown
 from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
 from gateway.repository.search_results import (
