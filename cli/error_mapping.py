@@ -54,7 +54,7 @@ _WHY: Final = {
 _MEMBERS: Final = "Check the ID; medlock consortium organization list shows the members."
 _LOCATE: Final = "Run medlock supply locate ITEM to see where the item is."
 _FIX: Final = {
-    "access.basis_not_in_force": (
+    "access.basis_not_active": (
         "Run medlock consent explain to see why. Cite an active consent or emergency, or ask the "
         "patient for consent."
     ),

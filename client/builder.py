@@ -59,7 +59,7 @@ from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import (
     CategoryOpen,
     CategoryRotate,
-    KeyRelease,
+    KeyGrant,
     RecordAmend,
     RecordEntry,
     RecordPut,
@@ -117,7 +117,7 @@ class Provision:
 class ProxyScope:
     """What a proxy may do for a patient, in which record categories (empty for all), and when."""
 
-    powers: tuple[Permission, ...]
+    permissions: tuple[Permission, ...]
     categories: tuple[bytes, ...] = ()
     valid_from_ms: int | None = None
     valid_until_ms: int | None = None
@@ -129,7 +129,7 @@ class ProxyScope:
         return ProxyAppoint(
             proxy.id,
             ProxyKeys(proxy.signing_key, proxy.encryption_key) if new else None,
-            tuple(sorted(set(self.powers))),
+            tuple(sorted(set(self.permissions))),
             tuple(sorted(set(self.categories))),
             self.valid_from_ms,
             self.valid_until_ms,
@@ -298,17 +298,17 @@ class TransactionBuilder:
         self._actions.append(CategoryRotate(name.owner, name.category, following.epoch, seals))
         return fresh
 
-    def release_key(
+    def grant_key(
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
     ) -> None:
         """Seals a category key to `reader`, who made the logged `access`. The key's author must be
         the sender's organization or, if given, `predecessor`, a former member that it replaced."""
         sealed = self._seal(key, (reader,))
         self._add_key_action(
-            KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor
+            KeyGrant(access, key.name.category, key.name.epoch, sealed), predecessor
         )
 
-    def _add_key_action(self, action: KeyRelease | KeyReseal, predecessor: str | None) -> None:
+    def _add_key_action(self, action: KeyGrant | KeyReseal, predecessor: str | None) -> None:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, successor: EncryptionKey) -> None:

@@ -58,7 +58,7 @@ RECORD: Final = Endpoint("/v1/records/{id}", patients.ListedRecord)
 RECORD_VERSIONS: Final = Listing("/v1/records/{id}/versions", RecordEntry)
 CATEGORIES: Final = Listing(f"{_PATIENT}/categories", patients.ListedCategory)
 CATEGORY: Final = Endpoint(CATEGORIES.path + "/{category}/{author}", patients.ListedCategory)
-KEY_GRANTS: Final = Listing(f"{_PATIENT}/releases", patients.KeyGrant)
+KEY_GRANTS: Final = Listing(f"{_PATIENT}/key-grants", patients.ListedKeyGrant)
 
 # Consent and access
 CONSENTS: Final = Listing(f"{_PATIENT}/consents", patients.ListedConsent)

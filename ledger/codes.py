@@ -15,7 +15,7 @@ from ledger.supply.quality.codes import QUALITY_REJECTIONS
 
 _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
-        "access.basis_not_in_force": Explanation(
+        "access.basis_not_active": Explanation(
             "The consent, emergency or other basis that the access cites does not currently "
             "permit it.",
             (
@@ -23,7 +23,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "/v1/patients/{id}/decision explains the decision."
             ),
         ),
-        "access.consent_not_fitting": Explanation(
+        "access.consent_mismatch": Explanation(
             (
                 "To approve an access request, the patient must cite an active consent that "
                 "permits the requester. To deny it, they must cite none."
@@ -188,10 +188,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "emergency_beyond_summary allows more.",
             "Open the emergency without specifying categories.",
         ),
+        "emergency.closed_too_many": Explanation(
+            "The clinician has closed too many emergencies that colleagues opened and that await "
+            "review.",
+            "Ask the clinician who opened the emergency to close it, or let it expire.",
+        ),
         "emergency.exists": Explanation(
             "An emergency with this id already exists.", "Generate a new random id."
         ),
-        "emergency.in_force": Explanation(
+        "emergency.not_ended": Explanation(
             "An emergency can be reviewed only after it has ended.",
             "Close the emergency, or wait until it expires.",
         ),
@@ -235,11 +240,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "emergency.reviewed_already": Explanation(
             "This emergency has already been reviewed.",
             "No action is needed. The review is shown with the emergency.",
-        ),
-        "emergency.closed_too_many": Explanation(
-            "The clinician has closed too many emergencies that colleagues opened and that await "
-            "review.",
-            "Ask the clinician who opened the emergency to close it, or let it expire.",
         ),
         "emergency.share_used": Explanation(
             "The clinician has too many emergencies that are open or awaiting review.",
@@ -301,6 +301,9 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "hold.exists": Explanation(
             "A legal hold with this id already exists.", "Generate a new random id."
         ),
+        "hold.lifted_already": Explanation(
+            "This legal hold has already been lifted.", "No action is needed."
+        ),
         "hold.not_permitted": Explanation(
             (
                 "Only an administrator or auditor of the patient's hospital or of a regulator "
@@ -309,14 +312,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Send the transaction as a principal with that role.",
         ),
-        "hold.released_already": Explanation(
-            "This legal hold has already been lifted.", "No action is needed."
-        ),
         "hold.too_many": Explanation(
             "The patient has the maximum number of active legal holds.",
             "Lift a legal hold that is no longer needed.",
         ),
         "hold.unknown": Explanation("No legal hold has this id.", "Check the id."),
+        "key.granted_already": Explanation(
+            "This epoch of the key has already been granted to this reader.",
+            "Use the existing key grant.",
+        ),
         "key.in_use": Explanation(
             "This principal or organization uses the new key or has used it before.",
             "Generate a new key.",
@@ -353,10 +357,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The overlap, during which the old key stays valid, is longer than the parameter "
             "key_overlap_ms_max.",
             "Choose a shorter overlap.",
-        ),
-        "key.released_already": Explanation(
-            "This epoch of the key has already been granted to this reader.",
-            "Use the existing key grant.",
         ),
         "key.too_many_overlapping": Explanation(
             "The principal already has the maximum number of valid signing keys.",
@@ -727,7 +727,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Fetch the statement from the node again, and submit it unchanged.",
         ),
         "recall.unclear_counts": Explanation(
-            "The acknowledgement reports more notified patients than identified patients.",
+            "The acknowledgment reports more notified patients than identified patients.",
             "Count a patient as notified only if they are also counted as identified.",
         ),
         "rules.changed": Explanation(
@@ -760,10 +760,6 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "fixed, sign the transaction again."
             ),
         ),
-        "transaction.missing_attachment": Explanation(
-            "An action references an attachment that the transaction does not list.",
-            "List every attachment that the actions reference.",
-        ),
         "transaction.repeated": Explanation(
             "The block contains the transaction twice.",
             "No action is needed. The transaction is executed only once.",
@@ -794,6 +790,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         "transaction.unknown_sender": Explanation(
             "The sender is unknown or has no valid key.",
             "Check the id, or enroll or register the sender first.",
+        ),
+        "transaction.unlisted_attachment": Explanation(
+            "An action references an attachment that the transaction does not list.",
+            "List every attachment that the actions reference.",
         ),
         "transaction.unused_attachment": Explanation(
             "The transaction lists an attachment that no action references.",

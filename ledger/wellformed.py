@@ -15,7 +15,7 @@ from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyA
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
-    OrganizationRelease,
+    OrganizationRemove,
     OrganizationRestore,
     ParametersChange,
     ProposalOpen,
@@ -52,7 +52,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
         case ProxyAppoint():
             if action.keys is not None:
                 _check_keys(action.keys, f"{field}.keys")
-            check_ordered(action.powers, f"{field}.powers")
+            check_ordered(action.permissions, f"{field}.permissions")
             check_ordered(action.categories, f"{field}.categories")
         case OrganizationRekey():
             check_encryption_key(action.encryption_key, f"{field}.encryption_key")
@@ -80,7 +80,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
             check_node(action.node, f"{field}.node")
         case ProposalOpen(subject=OrganizationAdmit(card=card) | OrganizationRestore(card=card)):
             check_card_content(card, f"{field}.subject.card")
-        case ProposalOpen(subject=OrganizationRelease() as subject):
+        case ProposalOpen(subject=OrganizationRemove() as subject):
             _check_departure(subject, f"{field}.subject.loss")
         case ProposalOpen(subject=ParametersChange(values=values)):
             check_ordered([each.name for each in values], f"{field}.subject.values")
@@ -115,7 +115,7 @@ def check_ordered(values: Sequence[Ordered], field: str) -> None:
         raise InvalidMessage("action.not_in_order", field, "the list must be sorted and distinct")
 
 
-def _check_departure(subject: OrganizationRelease, field: str) -> None:
+def _check_departure(subject: OrganizationRemove, field: str) -> None:
     check_text(subject.loss, field)
     # A loss has exactly one cause: there is no successor, or the successor gets only some keys.
     causes = (subject.successor is None) + bool(subject.lost_keys)

@@ -27,7 +27,7 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
     software: SoftwareVersion
 
 
-class Rejection(Record, frozen=True, tag="refusal"):
+class Rejection(Record, frozen=True, tag="rejection"):
     """A node's reply to a Hello that it rejects, with an error code and an explanation."""
 
     code: RejectionCode

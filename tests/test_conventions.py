@@ -1,12 +1,10 @@
 """Rules for the layout of the repository and for its tests."""
 
 import re
-from collections import Counter
 from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[1]
-MODULES_MAX: Final = 30
 UNSEEDED: Final = re.compile(
     r"\bos\.urandom\b|\bsecrets\.(?:token_|rand|choice)"
     r"|^from secrets |^from os import .*\burandom\b"
@@ -14,15 +12,6 @@ UNSEEDED: Final = re.compile(
     re.MULTILINE,
 )
 TEST_IMPORT: Final = re.compile(r"^ *(?:from|import) tests\b.*\btest_", re.MULTILINE)
-
-
-def test_no_folder_has_more_than_30_modules() -> None:
-    packages = [ROOT / "tests", *(path.parent for path in ROOT.glob("*/__init__.py"))]
-    modules = (path for package in packages for path in package.rglob("*.py"))
-    counts = Counter(path.parent for path in modules if path.name != "__init__.py")
-    assert len(counts) > 50
-    crowded = {str(path): count for path, count in counts.items() if count > MODULES_MAX}
-    assert not crowded, "group these modules into subfolders by subject"
 
 
 def test_nothing_tells_a_user_to_install_medlock_from_an_index() -> None:

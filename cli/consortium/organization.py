@@ -23,7 +23,7 @@ from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationPrefixes,
     OrganizationReinstate,
-    OrganizationRelease,
+    OrganizationRemove,
     OrganizationRestore,
     OrganizationSuspend,
 )
@@ -195,7 +195,7 @@ async def remove(
     Requires an administrator of any member. ORG must not be a validator. Its stock stays recorded
     under its name.
     """
-    await propose(session, OrganizationRelease(name, successor, loss or "", lost))
+    await propose(session, OrganizationRemove(name, successor, loss or "", lost))
 
 
 def _parse_key_range(text: str) -> KeyRange:
@@ -218,7 +218,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
     member = session.wallet.organization
     entry = (await session.api.get(endpoints.PROPOSAL, proposal)).entry
     subject, check = entry.subject, f"medlock consortium proposal show {proposal.hex()}"
-    if not isinstance(subject, OrganizationRelease) or (
+    if not isinstance(subject, OrganizationRemove) or (
         (subject.organization, subject.successor) != (member, successor)
     ):
         raise InvalidArgument(
@@ -253,7 +253,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
 
 
 async def _check_has_keys(
-    session: Session, subject: OrganizationRelease, current: EncryptionKey
+    session: Session, subject: OrganizationRemove, current: EncryptionKey
 ) -> None:
     """Checks before a handover that the wallet has every encryption key that the departing
     organization has had, up to its `current` one, except those that the removal proposal `subject`

@@ -27,7 +27,7 @@ from client.models.consortium import RemainingGoods
 from client.models.node import ReadinessStatements
 from ledger.schema.consortium import (
     OrganizationAdmit,
-    OrganizationRelease,
+    OrganizationRemove,
     OrganizationRestore,
     ParametersChange,
     ProposalEntry,
@@ -223,7 +223,7 @@ def _warn_of_consequences(subject: Subject) -> None:
             f"The creator of this card will control {subject.organization}. Before you vote, call "
             "someone you know there and compare the card's fingerprint."
         )
-    if not isinstance(subject, OrganizationRelease):
+    if not isinstance(subject, OrganizationRemove):
         return
     member, successor = subject.organization, subject.successor
     if successor is None:

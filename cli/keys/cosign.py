@@ -128,5 +128,6 @@ def _describe(opened: Cosigning, action: CosignedAction) -> str:
     until = "revoked" if action.valid_until_ms is None else format_time(action.valid_until_ms)
     return (
         f"You become a {'guardian' if action.guardian else 'proxy'} of {patient}, until {until}. "
-        f"Permissions: {', '.join(action.powers)}. Categories: {len(action.categories) or 'all'}."
+        f"Permissions: {', '.join(action.permissions)}. "
+        f"Categories: {len(action.categories) or 'all'}."
     )

@@ -17,7 +17,7 @@ from client.wallets.wallet import Wallet
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
 
-UNFINISHED: Final = ("examining", "burying")
+UNFINISHED: Final = ("examining", "erasing")
 """The statuses of an erasure that needs more transactions to finish: checking the records'
 retention periods, and then writing their tombstones."""
 

@@ -14,7 +14,7 @@ from cli.output import print_document, print_list
 from cli.records.category import category_label
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
-from ledger.schema.care import HoldRelease
+from ledger.schema.care import HoldLift
 
 legal_hold = click.Group("legal-hold")
 
@@ -45,7 +45,7 @@ async def lift(session: Session, hold: bytes) -> None:
 
     Requires an administrator or auditor of the organization that placed it, or of a regulator.
     """
-    made = await session.submit(HoldRelease(hold), hold=hold)
+    made = await session.submit(HoldLift(hold), hold=hold)
     print_document(made, f"legal hold lifted at height {made['height']}")
 
 
@@ -65,5 +65,5 @@ async def list_command(session: Session, patient: bytes | None) -> None:
         )
         async for each in session.api.items(endpoints.HOLDS, owner)
     ]
-    columns = {"scope": "what", "placed": "placed_ms", "lifted": "released_ms", "note": "note"}
+    columns = {"scope": "what", "placed": "placed_ms", "lifted": "lifted_ms", "note": "note"}
     print_list("holds", holds, "no legal holds", hold="id", organization="organization", **columns)

@@ -61,8 +61,8 @@ async def appoint(
         lambda card, enrolled: scope.appointment(card, new=not enrolled),
         expected,
     )
-    made = {"proxy": made.pop("cosigner"), "powers": sorted(set(permissions)), **made}
-    granted = ", ".join(made["powers"])
+    made = {"proxy": made.pop("cosigner"), "permissions": sorted(set(permissions)), **made}
+    granted = ", ".join(made["permissions"])
     print_document(made, f"{made['proxy']} may {granted} as of height {made['height']}")
 
 
@@ -94,7 +94,7 @@ async def list_command(session: Session, patient: bytes | None) -> None:
         "proxies",
         proxies,
         proxy="id",
-        permissions="powers",
+        permissions="permissions",
         categories="about",
         until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
         status="status",

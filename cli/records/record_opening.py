@@ -85,7 +85,7 @@ async def _read_by_gateway(
     except ApiError as error:
         if error.code.startswith(DENIED):
             raise _denied(record, error.cause) from None
-        if error.code == "key.not_released":
+        if error.code == "key.not_granted":
             raise KeyGrantTimeout(error.cause) from None
         if error.code in {"auth.scope", "http.no_such_path"}:
             raise WrongGateway from None

@@ -433,7 +433,7 @@ class _SupplyDemo:
                     f"{each['organization']} has {format_totals(each['held'])}, dispensed "
                     f"{format_totals(each['dispensed'])}, "
                 )
-                + ("has acknowledged" if each["acknowledgement"] else "has not acknowledged")
+                + ("has acknowledged" if each["acknowledgment"] else "has not acknowledged")
                 for each in shown["progress"]
             ),
         )

@@ -34,7 +34,7 @@ from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
-_NO_MATCH: Final = "patients.none_fits"
+_NO_MATCH: Final = "patients.no_match"
 _CAUTIONS: Final = {
     "refused": "rejected by the ledger (verify it)",
     "lot_unknown": "possibly affected",

@@ -37,8 +37,8 @@ from client.scanned import Scanned
 from ledger.ids import RANDOM_BYTES, organization_owner
 from ledger.schema.quality import (
     ExcursionDispose,
+    QuarantineLift,
     QuarantinePlace,
-    QuarantineRelease,
     RecallAcknowledge,
     RecallClose,
     RecallOpen,
@@ -290,7 +290,7 @@ def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
         format_totals(each["dispensed"]),
         each["dispensings"],
     )
-    reported = each["acknowledgement"]
+    reported = each["acknowledgment"]
     if reported is None:
         return (*known, "not yet", "-", "-", "-")
     return (
@@ -339,14 +339,14 @@ async def place(
     help="For regulators: the organization that placed the quarantine (default: your own).",
 )
 @administrator_command
-async def release(session: Session, subject: Scanned, organization: str | None) -> None:
-    """Release goods from a quarantine that you placed. A regulator can lift any quarantine."""
+async def lift(session: Session, subject: Scanned, organization: str | None) -> None:
+    """Lift a quarantine that you placed. A regulator can lift any quarantine."""
     placed_by = organization or session.wallet.organization or ""
     await session.organization(placed_by, former_too=True)
-    action = QuarantineRelease(await ledger_name(session, subject), placed_by)
+    action = QuarantineLift(await ledger_name(session, subject), placed_by)
     made = await session.submit(action, subject=subject.name, organization=placed_by)
     await print_goods(
-        session, made, f"released {subject.name} from quarantine at height {made['height']}"
+        session, made, f"lifted the quarantine of {subject.name} at height {made['height']}"
     )
 
 

@@ -261,7 +261,7 @@ def _holder_cells(each: dict[str, Any]) -> tuple[str, ...]:
     amount = format_amount(each["amount"])
     if each["held"]:
         amount += f", {format_amount(each['held'])} held"
-    return who or each["organization"], each["fate"], str(each["pieces"]), amount
+    return who or each["organization"], each["outcome"], str(each["pieces"]), amount
 
 
 def _format_holds(each: dict[str, Any]) -> str:

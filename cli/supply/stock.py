@@ -152,8 +152,8 @@ def _correction(
     if counted and unit != found.lot.unit:
         raise InvalidArgument(f"invalid QUANTITY: {lot} is counted in {found.lot.unit or 'packs'}")
     own = [each for each in found.holders if each.organization == member]
-    amounts = {each.fate: millionths(each.amount) for each in own if each.amount}
-    packs = sum(each.pieces for each in own if each.fate == "in hand" and not found.lot.unit)
+    amounts = {each.outcome: millionths(each.amount) for each in own if each.amount}
+    packs = sum(each.pieces for each in own if each.outcome == "in hand" and not found.lot.unit)
     difference = counted - amounts.get("in hand", 0) - packs * PIECE
     if difference > sum(amounts.get(each, 0) for each in _FOUND_AGAIN):
         raise InvalidArgument(
@@ -161,7 +161,7 @@ def _correction(
             why="a count can restore only goods that you wrote off, dispensed or exported",
             fix="receive open deliveries first, and bring in the rest with supply capture --intake",
         )
-    packed = sum(millionths(it.packed) for it in own if it.fate == "in hand" and it.packed)
+    packed = sum(millionths(it.packed) for it in own if it.outcome == "in hand" and it.packed)
     if counted < packed + packs * PIECE:
         raise InvalidArgument(
             f"you counted less of {lot} than the ledger has in containers or by serial number",

@@ -17,7 +17,7 @@ from ledger.schema.care import AttestationEntry, ErasureEntry
 from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
 from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, ConsentId, Epoch
 from ledger.schema.identity_change import IdentityChangeEntry
-from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
+from ledger.schema.record import CategoryEntry, KeyGrantEntry, RecordEntry
 
 
 class Reader(Record, frozen=True):
@@ -61,7 +61,7 @@ class ListedCategory(Record, frozen=True):
     entry: CategoryEntry
 
 
-class KeyGrant(Record, frozen=True, rename={"entry": "release"}):
+class ListedKeyGrant(Record, frozen=True, rename={"entry": "grant"}):
     """An epoch of a category key that was sealed to `reader`, which is an organization's owner ID
     or the ID of a patient or proxy."""
 
@@ -69,7 +69,7 @@ class KeyGrant(Record, frozen=True, rename={"entry": "release"}):
     author: PrincipalId
     epoch: Epoch
     reader: PrincipalId
-    entry: ReleaseEntry
+    entry: KeyGrantEntry
 
 
 class ExplainedExemption(Record, frozen=True):

@@ -16,7 +16,7 @@ from ledger.schema.goods import (
     ProductEntry,
     ShipmentEntry,
 )
-from ledger.schema.quality import AcknowledgementEntry, RecallEntry
+from ledger.schema.quality import AcknowledgmentEntry, RecallEntry
 from ledger.schema.supply_fields import (
     Amount,
     Gln,
@@ -58,7 +58,7 @@ StepCode = Literal[
     "follow_recall",
     "dispose",
     "await_manufacturer",
-    "await_release",
+    "await_lift",
     "check_records",
     "check_scanner",
     "scan_pack",
@@ -217,14 +217,14 @@ class Holder(Record, frozen=True):
     (conditions that block their use, such as a recall).
 
     The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
-    up there (`fate` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs, and
-    `amount` measures the other goods. `held` is the part of `amount` that the organization has
+    up there (`outcome` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs,
+    and `amount` measures the other goods. `held` is the part of `amount` that the organization has
     flagged, for example as damaged, and `packed` is the part that is in containers.
     """
 
     organization: MemberId
     receiver: MemberId | None
-    fate: str | None
+    outcome: str | None
     expires_ms: Milliseconds | None
     holds: tuple[Hold, ...]
     pieces: Unsigned
@@ -282,7 +282,7 @@ class RecallProgress(Record, frozen=True):
 
     `held` totals the goods in its custody or in transit to it, and `dispensed` those that it gave
     to patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
-    counts the times that a patient received any of the goods. `acknowledgement` is null until the
+    counts the times that a patient received any of the goods. `acknowledgment` is null until the
     organization confirms the recall.
     """
 
@@ -290,7 +290,7 @@ class RecallProgress(Record, frozen=True):
     held: Totals
     dispensed: Totals
     dispensings: Unsigned
-    acknowledgement: AcknowledgementEntry | None
+    acknowledgment: AcknowledgmentEntry | None
 
 
 class DerivedLot(Record, frozen=True):

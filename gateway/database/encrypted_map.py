@@ -6,13 +6,12 @@ from typing import Final
 from gateway.database.database import Database
 from gateway.database.schema import Schema
 
-# The second column is the namespace. It keeps its name because existing databases use it.
 SCHEMA: Final = Schema(
     "items",
     1,
     (
-        """CREATE TABLE item (number {id}, shelf {text} NOT NULL, tag {bytes} NOT NULL,
-            sealed {bytes} NOT NULL, UNIQUE (shelf, tag))""",
+        """CREATE TABLE item (number {id}, namespace {text} NOT NULL, tag {bytes} NOT NULL,
+            sealed {bytes} NOT NULL, UNIQUE (namespace, tag))""",
     ),
 )
 
@@ -29,18 +28,20 @@ class EncryptedMap:
     def get(self, name: bytes) -> bytes | None:
         place = self._row_key(name)
         with self._database.reading() as rows:
-            row = rows.one("SELECT tag, sealed FROM item WHERE shelf = ? AND tag = ?", place)
+            row = rows.one("SELECT tag, sealed FROM item WHERE namespace = ? AND tag = ?", place)
             return None if row is None else self._opened(place[1], row[1])[1]
 
     def items(self) -> list[tuple[bytes, bytes]]:
         """Returns all (key, value) pairs in insertion order."""
         with self._database.reading() as rows:
-            query = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
+            query = "SELECT tag, sealed FROM item WHERE namespace = ? ORDER BY number"
             return [self._opened(*row) for row in rows.all(query, (self._namespace,))]
 
     def __len__(self) -> int:
         with self._database.reading() as rows:
-            return int(rows.value("SELECT count(*) FROM item WHERE shelf = ?", (self._namespace,)))
+            return int(
+                rows.value("SELECT count(*) FROM item WHERE namespace = ?", (self._namespace,))
+            )
 
     def put(self, name: bytes, content: bytes) -> None:
         place = self._row_key(name)
@@ -48,7 +49,7 @@ class EncryptedMap:
         with self._database.writing() as rows:
             rows.run(
                 "INSERT INTO item VALUES ((SELECT coalesce(max(number), 0) + 1 FROM item), ?, ?, ?)"
-                " ON CONFLICT (shelf, tag) DO UPDATE SET sealed = excluded.sealed",
+                " ON CONFLICT (namespace, tag) DO UPDATE SET sealed = excluded.sealed",
                 (*place, sealed),
             )
 
@@ -65,7 +66,7 @@ class EncryptedMap:
 
     def remove(self, name: bytes) -> None:
         with self._database.writing() as rows:
-            rows.run("DELETE FROM item WHERE shelf = ? AND tag = ?", self._row_key(name))
+            rows.run("DELETE FROM item WHERE namespace = ? AND tag = ?", self._row_key(name))
 
     def _row_key(self, name: bytes) -> tuple[str, bytes]:
         return self._namespace, self._database.keys.tag("item", self._namespace, name)

@@ -101,7 +101,7 @@ _CONFLICTS: Final = frozenset(
 )
 _FORBIDDEN: Final = frozenset(
     {
-        "access.basis_not_in_force",
+        "access.basis_not_active",
         "access.not_reader",
         "access.reader_suspended",
         "careplan.not_author",

@@ -39,7 +39,7 @@ from node.api.server.routing import Media, ResponseSpec, Router, responds_with
 from storage.errors import AttachmentErased
 
 OCTETS: Final = "application/octet-stream"
-_NOT_GRANTED: Final = "key.not_released"
+_NOT_GRANTED: Final = "key.not_granted"
 _CONTENT: Final = Media(OCTETS, {"type": "string"})
 _READING: Final = (
     identifier("id", 32, "the record ID"),

@@ -68,7 +68,7 @@ BATCH_BYTES: Final = 1 << 20
 times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
-CURSOR: Final = "catalogue"
+CURSOR: Final = "records"
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
 

@@ -110,7 +110,7 @@ class AwaitedKeys:
 
     async def _not_granted(self, name: CategoryName) -> Unavailable:
         return Unavailable(
-            "key.not_released", await self._backend.in_thread(lambda: self._explain_wait(name))
+            "key.not_granted", await self._backend.in_thread(lambda: self._explain_wait(name))
         )
 
     def _explain_wait(self, name: CategoryName) -> str:

@@ -22,7 +22,7 @@ from ledger.actions import Action
 from ledger.governance import queries as governance_queries
 from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
-from ledger.schema.consortium import OrganizationRelease
+from ledger.schema.consortium import OrganizationRemove
 from ledger.schema.succession import HANDOVER, HandoverAccept, HandoverOffer
 from ledger.state import StateReader, decoded
 from node.backend import Busy
@@ -93,7 +93,7 @@ class Inheritance(BlockConsumer):
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
         assert proposal is not None, "a handover's proposal is missing from the state"
-        assert isinstance(proposal.subject, OrganizationRelease), (
+        assert isinstance(proposal.subject, OrganizationRemove), (
             "a handover's proposal must remove a member"
         )
         assert latest is not None, "a handover offer is missing from the state"

@@ -56,7 +56,7 @@ class PendingGrant(NamedTuple):
 class KeyGranter:
     """A block consumer that grants keys when others access records that this organization wrote."""
 
-    name = "release"
+    name = "grants"
     kinds: frozenset[type[Action]] = frozenset({AccessLog})
 
     def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
@@ -167,7 +167,7 @@ class KeyGranter:
 
         def seal() -> None:
             for each, key in available:
-                builder.release_key(each.access, key, each.reader, each.predecessor)
+                builder.grant_key(each.access, key, each.reader, each.predecessor)
 
         await self._submitter.backend.in_thread(seal)
         try:

@@ -17,7 +17,7 @@ from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from ledger.access import patient_queries
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.record import RELEASE
+from ledger.schema.record import KEY_GRANT
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -114,9 +114,9 @@ class Keyring:
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:
             yield epoch.seals
-        release = RELEASE.get(decoded(state), *place, self._submitter.owner)
-        if release is not None:
-            yield release.sealed
+        key_grant = KEY_GRANT.get(decoded(state), *place, self._submitter.owner)
+        if key_grant is not None:
+            yield key_grant.sealed
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:

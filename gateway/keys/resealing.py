@@ -35,7 +35,7 @@ from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
 from ledger.schema.identity_change import IdentityCancel, IdentityComplete
-from ledger.schema.record import RELEASE, CategoryOpen
+from ledger.schema.record import KEY_GRANT, CategoryOpen
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
@@ -151,8 +151,8 @@ class KeyResealer(BlockConsumer):
                     epochs_in_use(state, patient, AccessedContent(category, author))
                 )
                 if key is not None
-                and not key_changes.is_released(
-                    state, RELEASE.key(patient, category, author, epoch, patient), patient
+                and not key_changes.is_granted(
+                    state, KEY_GRANT.key(patient, category, author, epoch, patient), patient
                 )
             ]
             changed_ms = key_changes.changed_ms(state, patient)
@@ -170,7 +170,7 @@ class KeyResealer(BlockConsumer):
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
-            each.reader == patient and each.entry.released_ms > changed_ms
+            each.reader == patient and each.entry.granted_ms > changed_ms
             for name in current
             for each in all_grants(state, name)
         )

@@ -1,7 +1,7 @@
 """Determines which category keys an access needs and whether earlier key grants are still valid.
 
 These blocking functions only read the state, using the rules that the ledger applies to
-`key.release`. They never handle key material.
+`key.grant`. They never handle key material.
 """
 
 from collections.abc import Iterator
@@ -23,13 +23,13 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.actions import Action
-from ledger.identity.key_changes import changed_ms, is_released
+from ledger.identity.key_changes import changed_ms, is_granted
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_fresh, is_erased, scope_of
 from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep, IdentityChangeEntry
-from ledger.schema.record import CATEGORY, EPOCH, RECORD, RELEASE, RecordEntry, ReleaseEntry
+from ledger.schema.record import CATEGORY, EPOCH, KEY_GRANT, RECORD, KeyGrantEntry, RecordEntry
 from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256
@@ -43,7 +43,7 @@ class GrantedKey(NamedTuple):
 
     epoch: int
     reader: bytes
-    entry: ReleaseEntry
+    entry: KeyGrantEntry
 
 
 def changes_in(state: DecodedState, block: FollowedBlock) -> dict[bytes, IdentityChangeEntry]:
@@ -78,8 +78,8 @@ def needed_epochs(
     missing = [
         epoch
         for epoch in range(current.epoch + 1)
-        if not is_released(
-            state, RELEASE.key(patient, content.category, content.author, epoch, reader), reader
+        if not is_granted(
+            state, KEY_GRANT.key(patient, content.category, content.author, epoch, reader), reader
         )
     ]
     if not missing:
@@ -197,10 +197,10 @@ def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
 
 def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
     """Returns the grants of the category key `name` and of all of its other epochs."""
-    prefix = RELEASE.prefix + name.owner + name.category + name.author
+    prefix = KEY_GRANT.prefix + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES
     return [
-        GrantedKey(int.from_bytes(key[len(prefix) : end], "big"), key[end:], RELEASE.decode(raw))
+        GrantedKey(int.from_bytes(key[len(prefix) : end], "big"), key[end:], KEY_GRANT.decode(raw))
         for key, raw in state.scan(prefix)
     ]
 

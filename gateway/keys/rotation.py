@@ -56,7 +56,7 @@ from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from ledger.state import DecodedState, decoded
 from node.backend import FollowedAction
 
@@ -82,7 +82,7 @@ class KeyRotator(BlockConsumer):
             ConsentGrant,
             EmergencyClose,
             EmergencyReview,
-            KeyRelease,
+            KeyGrant,
             *IDENTITY_ACTIONS,
         }
     )
@@ -105,7 +105,7 @@ class KeyRotator(BlockConsumer):
         await self.rotate(names)
         await self.expiry.watch(names)
         # Skip key grants: there is one for every access, and they never end an epoch.
-        ending = [each for each in block.actions if not isinstance(each.action, KeyRelease)]
+        ending = [each for each in block.actions if not isinstance(each.action, KeyGrant)]
         for patient in (*_patients(ending), *relinked):
             await self._seal_to_patient(await self._own_keys(patient))
 
@@ -271,7 +271,7 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
                 found[owner_of(action.consent)] = None
             case EmergencyClose() | EmergencyReview():
                 found[owner_of(action.emergency)] = None
-            case KeyRelease():
+            case KeyGrant():
                 found[owner_of(action.access)] = None
             case _:
                 pass

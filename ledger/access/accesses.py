@@ -107,7 +107,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
     if entry.effect is not None:
         raise Rejected("access.decided_already", "request")
     if (action.effect == "permit") != (action.consent is not None):
-        raise Rejected("access.consent_not_fitting", "consent")
+        raise Rejected("access.consent_mismatch", "consent")
     if action.consent is not None:
         _check_cited_consent(request, action.consent, patient, entry)
     decided = replace(
@@ -129,12 +129,12 @@ def _check_cited_consent(
     if granted is None:
         raise Rejected("consent.unknown", "consent")
     if owner_of(consent) != patient or not _permits_now(request, granted):
-        raise Rejected("access.consent_not_fitting", "consent")
+        raise Rejected("access.consent_mismatch", "consent")
     if grantee_of(consent) == organization_owner(entry.organization):
         return
     clinician = PRINCIPAL.get(request.state, grantee_of(consent))
     if clinician is None or clinician.organization != entry.organization:
-        raise Rejected("access.consent_not_fitting", "consent")
+        raise Rejected("access.consent_mismatch", "consent")
 
 
 def _permits_now(request: Request, entry: ConsentEntry) -> bool:
@@ -178,7 +178,7 @@ def log(request: Request, action: AccessLog) -> None:
         for target in targets:
             _check_reader(request, actor, target)
             if not basis_permits(request.state, actor, target, action, now_ms):
-                raise Rejected("access.basis_not_in_force", "basis")
+                raise Rejected("access.basis_not_active", "basis")
     key = ACCESS.key(access_id(action.access, now_ms))
     if request.state.read(key, ACCESS) is not None:
         raise Rejected("access.exists", "access")
@@ -325,7 +325,7 @@ def _check_deferred(
         else:
             permitted = _was_open(request.state, actor, target, action, at_ms)
         if not permitted:
-            raise Rejected("access.basis_not_in_force", "basis")
+            raise Rejected("access.basis_not_active", "basis")
 
 
 def repeatable(

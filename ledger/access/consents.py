@@ -25,8 +25,7 @@ from ledger.schema.consent import (
 from ledger.schema.fields import ALWAYS, Period, StandingKey
 from ledger.schema.identity import OWNER, PRINCIPAL
 from ledger.schema.policies import policies
-from ledger.schema.record import CATEGORY, RELEASE
-from ledger.schema.record import ReleaseEntry as Release
+from ledger.schema.record import CATEGORY, KEY_GRANT, KeyGrantEntry
 from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
 
@@ -72,7 +71,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
             _end(request, each, listed[each])
     _list(request, action.consent)
     for index, key in enumerate(action.standing):
-        _release(request, action, key, organization, f"standing[{index}]")
+        _grant_key(request, action, key, organization, f"standing[{index}]")
     if action.effect == "deny":
         end_epochs(request, patient, action.categories)
         for other in same_person(request.state, patient):
@@ -206,7 +205,7 @@ def _list(request: Request, consent: bytes) -> None:
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
 
 
-def _release(
+def _grant_key(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
     """Stores `key`, a standing key of the consent in `action`, as a key grant to the grantee's
@@ -220,11 +219,11 @@ def _release(
     current = CATEGORY.get(request.state, patient, key.category, key.author)
     if current is None or key.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", f"{field}.epoch")
-    state_key = RELEASE.key(patient, key.category, key.author, key.epoch, organization)
-    if request.state.read(state_key, RELEASE) is not None:
-        raise Rejected("key.released_already", field)
-    released = Release(key.sealed, None, action.consent, request.block.timestamp_ms)
-    request.state.write(state_key, RELEASE, released)
+    state_key = KEY_GRANT.key(patient, key.category, key.author, key.epoch, organization)
+    if request.state.read(state_key, KEY_GRANT) is not None:
+        raise Rejected("key.granted_already", field)
+    granted = KeyGrantEntry(key.sealed, None, action.consent, request.block.timestamp_ms)
+    request.state.write(state_key, KEY_GRANT, granted)
 
 
 def revoke(request: Request, action: ConsentRevoke) -> None:

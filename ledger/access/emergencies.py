@@ -178,7 +178,7 @@ def review(request: Request, action: EmergencyReview) -> None:
         raise Rejected("emergency.not_reviewer", "emergency")
     now_ms = request.block.timestamp_ms
     if now_ms < entry.ends_ms:
-        raise Rejected("emergency.in_force", "emergency")
+        raise Rejected("emergency.not_ended", "emergency")
     if entry.reviewed_by is not None:
         raise Rejected("emergency.reviewed_already", "emergency")
     reviewed = replace(

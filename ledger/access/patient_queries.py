@@ -48,11 +48,11 @@ from ledger.schema.policies import policies
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
+    KEY_GRANT,
     RECORD,
     RECORD_VERSION,
-    RELEASE,
     EpochEntry,
-    ReleaseEntry,
+    KeyGrantEntry,
 )
 from ledger.schema.table import time_bytes
 from ledger.state import DecodedState, StateReader, decoded
@@ -61,14 +61,14 @@ _EPOCH_BYTES: Final = 4
 _FIRST_WINDOW_MS: Final = 3_600_000
 
 
-class Release(NamedTuple):
+class GrantedKey(NamedTuple):
     """A key grant: a category key sealed to `reader`, which is an organization or a person."""
 
     category: bytes
     author: bytes
     epoch: int
     reader: bytes
-    entry: ReleaseEntry
+    entry: KeyGrantEntry
 
 
 def decision(
@@ -188,29 +188,31 @@ def epoch(
     return None if first is None else EpochEntry(0, first.seals, first.opened_by)
 
 
-def releases_of(
+def key_grants_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b"", category: bytes = b""
-) -> tuple[Release, ...]:
+) -> tuple[GrantedKey, ...]:
     """Returns up to `limit` key grants of `patient`, sorted by category and author.
 
     `category` limits them to one category. For the next page, pass as `after` what the function
-    `release_cursor` returns for the last grant.
+    `key_grant_cursor` returns for the last grant.
     """
-    start = RELEASE.prefix + after if after else b""
-    found = islice(state.scan(RELEASE.prefix + patient + category, start), limit)
-    return tuple(_release(key[len(RELEASE.prefix) :], RELEASE.decode(raw)) for key, raw in found)
+    start = KEY_GRANT.prefix + after if after else b""
+    found = islice(state.scan(KEY_GRANT.prefix + patient + category, start), limit)
+    return tuple(
+        _granted_key(key[len(KEY_GRANT.prefix) :], KEY_GRANT.decode(raw)) for key, raw in found
+    )
 
 
-def release_cursor(patient: bytes, release: Release) -> bytes:
-    """Returns the cursor that makes `releases_of` continue after the key grant `release`."""
-    number = release.epoch.to_bytes(_EPOCH_BYTES, "big")
-    return b"".join((patient, release.category, release.author, number, release.reader))
+def key_grant_cursor(patient: bytes, grant: GrantedKey) -> bytes:
+    """Returns the cursor that makes `key_grants_of` continue after the key grant `grant`."""
+    number = grant.epoch.to_bytes(_EPOCH_BYTES, "big")
+    return b"".join((patient, grant.category, grant.author, number, grant.reader))
 
 
-def _release(key: bytes, entry: ReleaseEntry) -> Release:
+def _granted_key(key: bytes, entry: KeyGrantEntry) -> GrantedKey:
     category, author = key[OWNER_BYTES : 2 * OWNER_BYTES], key[2 * OWNER_BYTES : 3 * OWNER_BYTES]
     number = key[3 * OWNER_BYTES : 3 * OWNER_BYTES + _EPOCH_BYTES]
-    return Release(category, author, int.from_bytes(number, "big"), key[-OWNER_BYTES:], entry)
+    return GrantedKey(category, author, int.from_bytes(number, "big"), key[-OWNER_BYTES:], entry)
 
 
 def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:

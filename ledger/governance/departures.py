@@ -16,9 +16,9 @@ from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
 from ledger.request import Request
-from ledger.schema.consortium import VOTE, OrganizationRelease, ProposalEntry
+from ledger.schema.consortium import VOTE, OrganizationRemove, ProposalEntry
 from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, SUSPENSION, SuspensionEntry
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from ledger.schema.succession import (
     FORMER_MEMBER,
     HANDOVER,
@@ -32,7 +32,7 @@ from ledger.schema.succession import (
 from ledger.state import EntryReader
 
 
-def check_departure(state: EntryReader, subject: OrganizationRelease, field: str) -> None:
+def check_departure(state: EntryReader, subject: OrganizationRemove, field: str) -> None:
     """Rejects a proposal to remove a member if the member is a validator, if the successor is
     invalid, or if the proposal declares keys lost that the member never had.
 
@@ -41,7 +41,7 @@ def check_departure(state: EntryReader, subject: OrganizationRelease, field: str
     """
     member, here = subject.organization, f"{field}.organization"
     if is_validator(state, member):
-        raise Rejected("organization.has_seat", here)
+        raise Rejected("organization.is_validator", here)
     for index, lost in enumerate(subject.lost_keys):
         if not 1 <= lost.first <= lost.last <= count_keys(state, organization_of(state, member)):
             raise Rejected("handover.unknown_key", f"{field}.lost_keys[{index}]")
@@ -61,7 +61,7 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
         raise Rejected("successor.unsuitable", field)
 
 
-def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> None:
+def depart(request: Request, proposal: bytes, subject: OrganizationRemove) -> None:
     """Removes a member from the consortium after a vote. Its state entry is kept, because older
     entries refer to it."""
     state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
@@ -126,7 +126,7 @@ def missing_keys(count: int, held: Iterable[int], lost: Iterable[KeyRange]) -> l
 
 
 def _check_complete(
-    state: EntryReader, subject: OrganizationRelease, hashes: Iterable[bytes], field: str
+    state: EntryReader, subject: OrganizationRemove, hashes: Iterable[bytes], field: str
 ) -> None:
     member = subject.organization
     # A wallet can also have keys that were generated but never registered.
@@ -138,7 +138,7 @@ def _check_complete(
 
 def _approved_removal(
     request: Request, proposal: bytes
-) -> tuple[ProposalEntry, OrganizationRelease]:
+) -> tuple[ProposalEntry, OrganizationRemove]:
     """Returns the entry and subject of an approved removal proposal that awaits the key handover.
     Rejects the action if the named successor can no longer take over."""
     entry = require_proposal(request, proposal)
@@ -147,7 +147,7 @@ def _approved_removal(
         raise Rejected("handover.not_approved", "proposal")
     if request.block.timestamp_ms >= entry.expires_ms:
         raise Rejected("proposal.ended", "proposal")
-    assert isinstance(subject, OrganizationRelease), "an approved proposal is not a removal"
+    assert isinstance(subject, OrganizationRemove), "an approved proposal is not a removal"
     assert subject.successor is not None, "an approved removal has no successor"
     check_departure(request.state, subject, "proposal")
     check_successor_agrees(request.state, proposal, subject.successor)
@@ -161,8 +161,8 @@ def give_inherited(request: Request, action: KeyInherited) -> None:
         raise Rejected("successor.other", "author")
     author = organization_owner(action.author)
     try:
-        if isinstance(action.action, KeyRelease):
-            categories.release(request, action.action, author)
+        if isinstance(action.action, KeyGrant):
+            categories.grant_key(request, action.action, author)
         else:
             recoveries.reseal(request, action.action, author)
     except Rejected as rejection:

@@ -25,7 +25,7 @@ from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationPrefixes,
     OrganizationReinstate,
-    OrganizationRelease,
+    OrganizationRemove,
     OrganizationRestore,
     OrganizationSuspend,
     ParametersChange,
@@ -176,7 +176,7 @@ def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes
     suspended, member = set(_ids(state, SUSPENSION)), concerned(subject)
     barred = suspended if member is None else suspended | {organization_owner(member)}
     others = len(set(members) - barred)
-    if isinstance(subject, OrganizationRelease):
+    if isinstance(subject, OrganizationRemove):
         # With fewer than half, the others would lack a majority after the removal too.
         return suspended if 2 * others == len(members) else barred
     may_join = isinstance(subject, OrganizationPrefixes | ValidatorAdmit | ValidatorRemove)
@@ -184,7 +184,7 @@ def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes
 
 
 def _successor(subject: Subject) -> str | None:
-    return subject.successor if isinstance(subject, OrganizationRelease) else None
+    return subject.successor if isinstance(subject, OrganizationRemove) else None
 
 
 def _ids(state: Overlay, table: Table[Any, bytes]) -> list[bytes]:
@@ -199,7 +199,7 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:  # n
     match subject:
         case OrganizationAdmit():
             organizations.check_admissible(state, subject.card, f"{field}.card")
-        case OrganizationRelease():
+        case OrganizationRemove():
             departures.check_departure(state, subject, field)
         case OrganizationSuspend() | OrganizationReinstate():
             is_suspended = is_organization_suspended(state, subject.organization)
@@ -235,7 +235,7 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
             organizations.add_member(request.state, subject.card)
             admitted = AdmissionEntry(request.block.timestamp_ms)
             ADMISSION.put(request.state, organization_owner(subject.card.id), entry=admitted)
-        case OrganizationRelease():
+        case OrganizationRemove():
             departures.depart(request, proposal, subject)
         case OrganizationSuspend():
             since = SuspensionEntry(request.block.timestamp_ms)

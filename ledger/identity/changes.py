@@ -312,7 +312,7 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
     if entry is None or entry.objected_by is None or entry.overruled_by is not None:
         raise Rejected("identity.not_objected", "change")
     if not may_review(request, None, entry.organization):
-        raise Rejected("identity.not_judge", "change")
+        raise Rejected("identity.not_independent", "change")
     for each in entry.patients:
         if OBJECTION.get(request.state, each, entry.kind) == CaseEntry(action.change):
             OBJECTION.put(request.state, each, entry.kind, entry=None)

@@ -7,7 +7,7 @@ from chain.types import PrincipalKind
 from ledger.notes import keep_note
 from ledger.records.scopes import end_epochs
 from ledger.request import Request
-from ledger.schema.record import RELEASE, ReleaseEntry
+from ledger.schema.record import KEY_GRANT, KeyGrantEntry
 from ledger.schema.recovery import (
     HELD_KEYS,
     HELD_PATIENTS_MAX,
@@ -52,16 +52,18 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
     return 0 if change is None else change.changed_ms
 
 
-def is_released(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
+def is_granted(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
     """Returns True if a key grant is stored at `state_key`, sealed to `reader`'s current key."""
-    release = state.read(state_key, RELEASE)
-    return release is not None and release.released_ms > changed_ms(state, reader)
+    key_grant = state.read(state_key, KEY_GRANT)
+    return key_grant is not None and key_grant.granted_ms > changed_ms(state, reader)
 
 
-def write_release(request: Request, patient: bytes, state_key: bytes, entry: ReleaseEntry) -> None:
+def write_key_grant(
+    request: Request, patient: bytes, state_key: bytes, entry: KeyGrantEntry
+) -> None:
     """Stores a key grant. If it replaces an earlier grant, that grant's attachment is listed under
     the patient, so that an erasure still deletes it."""
-    replaced = request.state.read(state_key, RELEASE)
+    replaced = request.state.read(state_key, KEY_GRANT)
     if replaced is not None:
         keep_note(request, patient, replaced.sealed)
-    request.state.write(state_key, RELEASE, entry)
+    request.state.write(state_key, KEY_GRANT, entry)

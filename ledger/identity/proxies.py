@@ -40,7 +40,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
     check_provisional_limit(request, request.sender, "proxy")
     _require_cosignature(request, action.proxy, action.keys)
     entry = AppointmentEntry(
-        action.powers,
+        action.permissions,
         action.categories,
         start_ms,
         action.valid_until_ms,
@@ -151,7 +151,7 @@ def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
 def covers(entry: AppointmentEntry, permission: Permission, categories: Categories | None) -> bool:
     """Returns True if a proxy's appointment grants `permission` for all of `categories`, which is
     None if no category is involved, and empty if every category is."""
-    if permission not in entry.powers:
+    if permission not in entry.permissions:
         return False
     if categories is None or not entry.categories:
         return True

@@ -11,7 +11,7 @@ from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL, ValidKey
 from ledger.schema.identity_change import IdentityChangeEntry
-from ledger.schema.record import CATEGORY, RELEASE, ReleaseEntry
+from ledger.schema.record import CATEGORY, KEY_GRANT, KeyGrantEntry
 from ledger.schema.recovery import KeyReseal
 from ledger.state import EntryReader
 
@@ -85,8 +85,8 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
     member = request.organization
     if check_registered(request.state, patient, "patient").key_for(member) is None:
         raise Rejected("identity.provisional", "patient")
-    state_key = RELEASE.key(patient, action.category, author, action.epoch, patient)
-    if key_changes.is_released(request.state, state_key, patient):
-        raise Rejected("key.released_already", "epoch")
-    entry = ReleaseEntry(action.sealed, None, None, request.block.timestamp_ms)
-    key_changes.write_release(request, patient, state_key, entry)
+    state_key = KEY_GRANT.key(patient, action.category, author, action.epoch, patient)
+    if key_changes.is_granted(request.state, state_key, patient):
+        raise Rejected("key.granted_already", "epoch")
+    entry = KeyGrantEntry(action.sealed, None, None, request.block.timestamp_ms)
+    key_changes.write_key_grant(request, patient, state_key, entry)

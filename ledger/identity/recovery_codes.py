@@ -52,7 +52,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "patients can change their keys, or merge, separate or join them.",
             "Refer the patient to that hospital.",
         ),
-        "identity.not_judge": Explanation(
+        "identity.not_independent": Explanation(
             "Only a privacy officer (an auditor) of a regulator or of another treating "
             "organization can overrule an objection.",
             "Ask one of these auditors to review the case.",

@@ -14,13 +14,13 @@ from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
-    RELEASE,
+    KEY_GRANT,
     CategoryEntry,
     CategoryOpen,
     CategoryRotate,
     EpochEntry,
-    KeyRelease,
-    ReleaseEntry,
+    KeyGrant,
+    KeyGrantEntry,
 )
 
 
@@ -71,7 +71,7 @@ def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry
         request.state.write(state_key, EPOCH, EpochEntry(0, current.seals, current.opened_by))
 
 
-def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:
+def grant_key(request: Request, action: KeyGrant, predecessor: bytes | None = None) -> None:
     """Grants a category key to the reader of a logged access, if that access is still permitted. If
     the sender acts as a former member's successor, `predecessor` is that member's owner id."""
     author = predecessor or request.author
@@ -86,21 +86,21 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
     if not _basis_still_permits(request, action, author, access):
-        raise Rejected("access.basis_not_in_force", "access")
+        raise Rejected("access.basis_not_active", "access")
     reader = access.actor
     if access.organization is not None:
         reader = organization_owner(access.organization)
-    state_key = RELEASE.key(patient, action.category, author, action.epoch, reader)
-    if key_changes.is_released(request.state, state_key, reader):
-        raise Rejected("key.released_already", "access")
-    entry = ReleaseEntry(action.sealed, action.access, None, request.block.timestamp_ms)
-    key_changes.write_release(request, patient, state_key, entry)
+    state_key = KEY_GRANT.key(patient, action.category, author, action.epoch, reader)
+    if key_changes.is_granted(request.state, state_key, reader):
+        raise Rejected("key.granted_already", "access")
+    entry = KeyGrantEntry(action.sealed, action.access, None, request.block.timestamp_ms)
+    key_changes.write_key_grant(request, patient, state_key, entry)
     if access.basis == "proxy":
         key_changes.record_holder(request, reader, patient)
 
 
 def _basis_still_permits(
-    request: Request, action: KeyRelease, author: bytes, access: AccessEntry
+    request: Request, action: KeyGrant, author: bytes, access: AccessEntry
 ) -> bool:
     """Returns True if the grounds of the logged read `access`, such as a consent, still permit
     reading at least one of the logged records in the category whose key `action` grants."""

@@ -12,15 +12,15 @@ from ledger.schema.care import ErasureEntry, Walk
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
+    KEY_GRANT,
     NOTE,
     RECORD,
     RECORD_VERSION,
-    RELEASE,
     CategoryEntry,
     EpochEntry,
+    KeyGrantEntry,
     NoteEntry,
     RecordEntry,
-    ReleaseEntry,
 )
 from ledger.state import EntryScanner
 
@@ -35,7 +35,7 @@ class Found(NamedTuple):
     """
 
     walk: Walk
-    entry: CategoryEntry | EpochEntry | ReleaseEntry | NoteEntry | RecordEntry
+    entry: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry
     hash: bytes | None
 
 
@@ -67,7 +67,7 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
     ranges: tuple[_Range, ...] = (
         (CATEGORY.prefix + keys, CATEGORY),
         (EPOCH.prefix + keys, EPOCH),
-        (RELEASE.prefix + keys, RELEASE),
+        (KEY_GRANT.prefix + keys, KEY_GRANT),
         (RECORD.prefix + patient, RECORD),
         (RECORD_VERSION.prefix + patient, RECORD_VERSION),
     )
@@ -78,7 +78,7 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
 
 def _hash_of(
     key: bytes,
-    found: CategoryEntry | EpochEntry | ReleaseEntry | NoteEntry | RecordEntry,
+    found: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry,
     category: bytes | None,
 ) -> bytes | None:
     match found:
@@ -86,7 +86,7 @@ def _hash_of(
             if content is None or category not in {None, content.category}:
                 return None
             return content.ciphertext
-        case ReleaseEntry():
+        case KeyGrantEntry():
             return found.sealed
         case NoteEntry():
             return key[-_HASH_BYTES:]

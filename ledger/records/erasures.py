@@ -108,7 +108,7 @@ def approve(request: Request, action: ErasureApprove) -> None:
         entry = _begin(request, action.erasure, entry)
     if entry.status == "examining":
         entry = _examine(request, action.erasure, entry)
-    elif entry.status == "burying":
+    elif entry.status == "erasing":
         entry = _write_tombstones(request, action.erasure, entry)
     else:
         raise Rejected("erasure.not_pending", "erasure")
@@ -146,7 +146,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     else:
         ERASED_RECORD.put(request.state, entry.record, entry=TombstoneEntry(erasure))
     retained = policies(request.state).retention_ms > 0
-    return _advance(request, entry, "examining" if retained else "burying", START)
+    return _advance(request, entry, "examining" if retained else "erasing", START)
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
@@ -162,7 +162,7 @@ def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEn
         walk = found.walk
         if seen == STEP_ENTRIES_MAX:
             return _advance(request, entry, "examining", walk)
-    return _advance(request, entry, "burying", START)
+    return _advance(request, entry, "erasing", START)
 
 
 def _is_retained(request: Request, found: Found) -> bool:
@@ -192,7 +192,7 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
             hashes += 1
         walk = found.walk
         if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:
-            return _advance(request, entry, "burying", walk, hashes)
+            return _advance(request, entry, "erasing", walk, hashes)
     return _advance(request, entry, "erased", walk, hashes)
 
 

@@ -18,8 +18,8 @@ from ledger.schema.care import (
     CaseEntry,
     HeldScope,
     HoldEntry,
+    HoldLift,
     HoldPlace,
-    HoldRelease,
     HoldsEntry,
 )
 from ledger.state import EntryReader
@@ -50,7 +50,7 @@ def place(request: Request, action: HoldPlace) -> None:
     keep_note(request, patient, action.note)
 
 
-def release(request: Request, action: HoldRelease) -> None:
+def lift(request: Request, action: HoldLift) -> None:
     entry = HOLD.get(request.state, action.hold)
     if entry is None:
         raise Rejected("hold.unknown", "hold")
@@ -60,11 +60,11 @@ def release(request: Request, action: HoldRelease) -> None:
         placer = check_registered(request.state, owner_of(action.hold), "hold").organization
     if not is_data_controller(request, placer):
         raise Rejected("hold.not_permitted", "hold")
-    if entry.released_ms is not None:
-        raise Rejected("hold.released_already", "hold")
+    if entry.lifted_ms is not None:
+        raise Rejected("hold.lifted_already", "hold")
     now_ms = request.block.timestamp_ms
-    released = replace(entry, released_by=request.sender, released_ms=now_ms)
-    HOLD.put(request.state, action.hold, entry=released)
+    lifted = replace(entry, lifted_by=request.sender, lifted_ms=now_ms)
+    HOLD.put(request.state, action.hold, entry=lifted)
     patient = owner_of(action.hold)
     held = tuple(each for each in holds_on(request.state, patient) if each.hold != action.hold)
     left = HoldsEntry(held) if held else None

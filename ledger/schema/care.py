@@ -135,7 +135,7 @@ class HoldPlace(Record, frozen=True, tag="hold.place"):
     note: Hash | None
 
 
-class HoldRelease(Record, frozen=True, tag="hold.release"):
+class HoldLift(Record, frozen=True, tag="hold.lift"):
     """Lifts a legal hold.
 
     Sender: an administrator or auditor of the organization that placed it or of a regulator.
@@ -156,7 +156,7 @@ CareAction: TypeAlias = (
     | ErasureApprove
     | ErasureAttest
     | HoldPlace
-    | HoldRelease
+    | HoldLift
 )
 
 
@@ -228,7 +228,7 @@ class GoalReportEntry(Record, frozen=True):
     reported_ms: Milliseconds
 
 
-ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"]
+ErasureStatus = Literal["requested", "examining", "erasing", "erased", "refused"]
 
 
 class Walk(Record, frozen=True):
@@ -244,7 +244,7 @@ class ErasureEntry(Record, frozen=True):
 
     Approval blocks access to the data. In status `examining`, records are checked for unexpired
     retention periods; if one is found, the status becomes `refused` and the block is lifted. In
-    status `burying`, tombstones are written. Members attest once the status is `erased`.
+    status `erasing`, tombstones are written. Members attest once the status is `erased`.
     """
 
     category: CategoryId | None
@@ -280,8 +280,8 @@ class HoldEntry(Record, frozen=True):
     placed_by: PrincipalId
     placed_ms: Milliseconds
     note: Hash | None
-    released_by: PrincipalId | None
-    released_ms: Milliseconds | None
+    lifted_by: PrincipalId | None
+    lifted_ms: Milliseconds | None
 
 
 class HeldScope(Record, frozen=True):
@@ -339,7 +339,7 @@ ATTESTATION: Final = Table(
 """Members' attestations that they deleted erased content."""
 HOLD: Final = Table("hold/", HoldEntry, binary("hold"))
 """Legal holds, including lifted ones."""
-ACTIVE_HOLDS: Final = Table("holds-in-force/", HoldsEntry, binary("patient"))
+ACTIVE_HOLDS: Final = Table("active-holds/", HoldsEntry, binary("patient"))
 """The active legal holds on each patient."""
 HOLD_OPEN: Final = Table(
     "hold-open/", CaseEntry, binary("hospital") + uint64("time") + binary("hold")

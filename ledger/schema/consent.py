@@ -52,8 +52,8 @@ class ProxyKeys(Record, frozen=True):
 class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
     """Authorizes `proxy` to act for a patient.
 
-    `keys` is given if, and only if, the proxy is not yet a patient or a proxy. `powers` lists the
-    permissions, and `categories` limits them (empty means all). By default the appointment starts
+    `keys` is given if, and only if, the proxy is not yet a patient or a proxy. `categories` limits
+    the `permissions` to some of the records (empty means all). By default the appointment starts
     with this block and lasts until revoked. A `guardian` may object to an identity change.
 
     Sender: the patient. The proxy co-signs.
@@ -61,7 +61,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
     proxy: PrincipalId
     keys: ProxyKeys | None
-    powers: Annotated[tuple[Permission, ...], Meta(min_length=1, max_length=4)]
+    permissions: Annotated[tuple[Permission, ...], Meta(min_length=1, max_length=4)]
     categories: Categories
     valid_from_ms: Milliseconds | None
     valid_until_ms: Milliseconds | None
@@ -210,7 +210,7 @@ ACTIVE_CONSENTS_MAX: Final = 256
 class AppointmentEntry(Record, frozen=True):
     """A proxy appointment, active from `valid_from_ms` until it expires or is revoked."""
 
-    powers: Annotated[tuple[Permission, ...], Meta(max_length=4)]
+    permissions: Annotated[tuple[Permission, ...], Meta(max_length=4)]
     categories: Categories
     valid_from_ms: Milliseconds
     valid_until_ms: Milliseconds | None
@@ -376,7 +376,7 @@ PROXY_FOR: Final = Table("proxy-for/", ProxyForEntry, binary("proxy") + binary("
 CONSENT: Final = Table("consent/", ConsentEntry, binary("consent"))
 """Consents, including ended ones."""
 ACTIVE_CONSENTS: Final = Table(
-    "consents-in-force/", ConsentsEntry, binary("patient") + binary("grantee")
+    "active-consents/", ConsentsEntry, binary("patient") + binary("grantee")
 )
 """The ids of a patient's active consents for each organization or clinician."""
 ACCESS_REQUEST: Final = Table("access-request/", RequestEntry, binary("request"))

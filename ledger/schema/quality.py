@@ -83,7 +83,7 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
     note: Hash | None
 
 
-class QuarantineRelease(Record, frozen=True, tag="quarantine.release"):
+class QuarantineLift(Record, frozen=True, tag="quarantine.lift"):
     """Lifts the quarantine that `organization` placed on `subject`.
 
     It also lifts a hold that the custodian placed by reporting the goods as unusable. It does not
@@ -152,7 +152,7 @@ QualityAction: TypeAlias = (
     | RecallAcknowledge
     | RecallClose
     | QuarantinePlace
-    | QuarantineRelease
+    | QuarantineLift
     | ExcursionDispose
     | SuspectReport
     | VerificationRequest
@@ -193,7 +193,7 @@ class CoveredEntry(Record, frozen=True):
     source: ItemClass | None
 
 
-class AcknowledgementEntry(Record, frozen=True):
+class AcknowledgmentEntry(Record, frozen=True):
     """An organization's latest counts of recalled goods and affected patients for one recall."""
 
     held: Totals
@@ -270,8 +270,8 @@ RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
 """The lots and products in a recall's scope, followed by the lots made from them."""
-ACKNOWLEDGEMENT: Final = Table(
-    "recall-acknowledgement/", AcknowledgementEntry, binary("recall") + binary("organization")
+ACKNOWLEDGMENT: Final = Table(
+    "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
 QUARANTINE: Final = Table(

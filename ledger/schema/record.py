@@ -102,7 +102,7 @@ class CategoryRotate(Record, frozen=True, tag="category.rotate"):
     seals: Hash
 
 
-class KeyRelease(Record, frozen=True, tag="key.release"):
+class KeyGrant(Record, frozen=True, tag="key.grant"):
     """Grants a category key, in the attachment `sealed`, to the reader in the logged `access`.
 
     Sender: the gateway of the author, or the patient for self-reports.
@@ -121,7 +121,7 @@ RecordAction: TypeAlias = (
     | RecordRetract
     | RecordReseal
     | CategoryRotate
-    | KeyRelease
+    | KeyGrant
 )
 
 
@@ -199,14 +199,14 @@ class EpochEntry(Record, frozen=True):
     opened_by: PrincipalId
 
 
-class ReleaseEntry(Record, frozen=True):
+class KeyGrantEntry(Record, frozen=True):
     """A category key granted to a reader, for a logged `access` or as part of a `consent`. If
     neither is set, the key was sealed again because the patient's own key changed."""
 
     sealed: Hash
     access: AccessId | None
     consent: ConsentId | None
-    released_ms: Milliseconds
+    granted_ms: Milliseconds
 
 
 class NoteEntry(Record, frozen=True):
@@ -230,9 +230,9 @@ EPOCH: Final = Table(
     "epoch/", EpochEntry, binary("owner") + binary("category") + binary("author") + uint32("epoch")
 )
 """The epochs of each category key. Epoch 0 may be absent until the key is first rotated."""
-RELEASE: Final = Table(
-    "release/",
-    ReleaseEntry,
+KEY_GRANT: Final = Table(
+    "key-grant/",
+    KeyGrantEntry,
     binary("patient") + binary("category") + binary("author") + uint32("epoch") + binary("reader"),
 )
 """Key grants: category keys sealed to a reader (an organization, a patient or a proxy)."""

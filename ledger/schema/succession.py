@@ -8,7 +8,7 @@ from chain.codec import Record
 from chain.types import Hash, MemberId, Milliseconds, Unsigned
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.fields import ProposalId
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from ledger.schema.recovery import KeyReseal
 from ledger.schema.table import Table, binary
 
@@ -61,7 +61,7 @@ class KeyInherited(Record, frozen=True, tag="key.inherited"):
     """
 
     author: MemberId
-    action: KeyRelease | KeyReseal
+    action: KeyGrant | KeyReseal
 
 
 SuccessionAction: TypeAlias = HandoverOffer | HandoverAccept | KeyInherited

@@ -23,7 +23,7 @@ Code = Literal[
     "chain.behind",
     "transactions.stalled",
     "clock.differs",
-    "proposal.refused",
+    "proposal.rejected",
     "proposals.not_accepted",
     "attachments.missing",
     "gateway.database",
@@ -258,7 +258,7 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
         )
     if facts.refused is not None and facts.refused.ago_s < RECENT_S:
         yield Reason(
-            "proposal.refused",
+            "proposal.rejected",
             (
                 f"this node rejected block {facts.refused.height} ({facts.refused.code}), but a "
                 "quorum accepted it"

@@ -24,12 +24,12 @@ from ledger.schema.care import (
     ErasureApprove,
     ErasureAttest,
     ErasureRequest,
+    HoldLift,
     HoldPlace,
-    HoldRelease,
 )
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import ConsortiumAction
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from ledger.schema.succession import SuccessionAction
 from node.backend import Busy
 from node.health.warnings import NodeWarning
@@ -50,8 +50,8 @@ RETRY_S: Final = 60
 _HOUR_S: Final = 3_600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_HOURS: Final = 7 * 24
-_ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldRelease)
-_READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
+_ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldLift)
+_READING: Final = (AccessLog, KeyGrant, EmergencyOpen, EmergencyClose)
 ESSENTIAL_ACTIONS: Final = frozenset(
     (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
 )

@@ -39,7 +39,7 @@ BY_ADMINISTRATORS = {
     ),
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
     *("consortium organization rotate-key", "consortium proposal vote"),
-    *("supply excursion dispose", "supply quarantine release", "supply party register"),
+    *("supply excursion dispose", "supply quarantine lift", "supply party register"),
     *("supply lot amend", "supply party assign", "supply product assign"),
     *("supply recall close", "supply recall open", "supply verification respond"),
     "supply recall resume",

@@ -242,9 +242,9 @@ class Node:
                 return listing(
                     [to_document(ListedConsent(key, GRANTEE, it, ())) for key, it in found]
                 )
-            case "GET", ["patients", text, "releases"]:
-                found = patient_queries.releases_of(self.ledger, bytes.fromhex(text), 200)
-                names = ("category", "author", "epoch", "reader", "release")
+            case "GET", ["patients", text, "key-grants"]:
+                found = patient_queries.key_grants_of(self.ledger, bytes.fromhex(text), 200)
+                names = ("category", "author", "epoch", "reader", "grant")
                 return listing([named(names, each) for each in found])
             case "GET", ["state", text]:
                 raw = self.ledger.entries.get(bytes.fromhex(text))

@@ -104,9 +104,9 @@ def test_key_is_granted_after_the_access_log_but_not_after_revocation(
     at_ms = harness.ledger.now_ms
     harness.commit(asking)
     answering = harness.builder(harness.consortium.wallets["hospital-a"])
-    answering.release_key(access_id(access, at_ms), harness.key, harness.reader("hospital-b"))
+    answering.grant_key(access_id(access, at_ms), harness.key, harness.reader("hospital-b"))
     harness.commit(answering)
-    (found,) = patient_queries.releases_of(harness.ledger, harness.patient.principal, 9)
+    (found,) = patient_queries.key_grants_of(harness.ledger, harness.patient.principal, 9)
     opened = harness.opened_by(b, found.entry.sealed, harness.key)
     assert harness.read(harness.record, opened) == TEXT
 
@@ -142,7 +142,7 @@ def test_a_standing_key_opens_without_the_authors_node(harness: Harness) -> None
         harness.reader("hospital-b"),
     )
     harness.commit(patient)
-    (found,) = patient_queries.releases_of(harness.ledger, harness.patient.principal, 9)
+    (found,) = patient_queries.key_grants_of(harness.ledger, harness.patient.principal, 9)
     b = harness.consortium.wallets["hospital-b"]
     assert (
         harness.read(harness.record, harness.opened_by(b, found.entry.sealed, harness.key)) == TEXT
@@ -178,7 +178,7 @@ def test_a_new_proxy_cosigns_and_grants(harness: Harness) -> None:
     acting.grant_consent(harness.patient.principal, HOSPITAL_B, Provision())
     harness.commit(acting)
     ((found, entry),) = APPOINTMENT.page(harness.ledger, harness.patient.principal, 9)
-    assert (found, entry.powers) == (proxy.principal, ("consent", "read"))
+    assert (found, entry.permissions) == (proxy.principal, ("consent", "read"))
 
 
 def test_care_plan_reference_is_known_only_to_readers(harness: Harness) -> None:

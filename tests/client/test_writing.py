@@ -196,7 +196,7 @@ async def test_granted_key_works_only_for_its_reader(harness: Harness) -> None:
     access = access_id(builder.log_access(claim), harness.ledger.now_ms)
     harness.commit(builder)
     builder = harness.builder(harness.wallet)
-    builder.release_key(
+    builder.grant_key(
         access,
         harness.patient.category_keys[0],
         organization_recipient(harness.consortium.members[1]),

@@ -44,7 +44,7 @@ from ledger.schema.consent import AccessedContent
 from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.identity import PRINCIPAL, KeyLease, LeaseDelegate
 from ledger.schema.identity_change import IdentityChangeAction
-from ledger.schema.record import CATEGORY, EPOCH, RECORD, RECORD_VERSION, RELEASE
+from ledger.schema.record import CATEGORY, EPOCH, KEY_GRANT, RECORD, RECORD_VERSION
 from ledger.schema.recovery import PatientActivate
 from ledger.state import DecodedState, decoded
 from tests.fuzz.forgeries import Forger
@@ -453,7 +453,7 @@ class Scenario:
             for at, current in CATEGORY.scan(state, patient):
                 yield current.seals, CategoryName(patient, at[:16], at[16:32], current.epoch)
             sealed = [(at, each.seals) for at, each in EPOCH.scan(state, patient)]
-            sealed += [(at, each.sealed) for at, each in RELEASE.scan(state, patient)]
+            sealed += [(at, each.sealed) for at, each in KEY_GRANT.scan(state, patient)]
             for at, digest in sealed:
                 yield digest, CategoryName(patient, at[:16], at[16:32], int.from_bytes(at[32:36]))
 

@@ -128,7 +128,7 @@ def granted_keys(
 ) -> list[tuple[CategoryName, bytes | None]]:
     """Returns each of Anna's keys granted to `reader` (default: hospital B), with its access."""
     to = harness.b.submitter.owner if reader is None else reader
-    found = patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 1_000)
+    found = patient_queries.key_grants_of(harness.solo.store.state, harness.anna.principal, 1_000)
     return [
         (
             CategoryName(harness.anna.principal, each.category, each.author, each.epoch),

@@ -328,10 +328,10 @@ class Harness:
 
     # Key grants from hospital A to hospital B.
 
-    async def release(self, access: bytes, key: CategoryKey) -> None:
+    async def grant_key(self, access: bytes, key: CategoryKey) -> None:
         """Grants `key` to hospital B in response to `access`."""
         builder = self.a.submitter.builder()
-        builder.release_key(access, key, self.b.submitter.recipient)
+        builder.grant_key(access, key, self.b.submitter.recipient)
         assert (await self.finish(builder)).ok
 
     @asynccontextmanager
@@ -352,7 +352,7 @@ class Harness:
                         )
                         if named and key.name not in answered:
                             answered.add(key.name)
-                            await self.release(access, key)
+                            await self.grant_key(access, key)
 
         async with asyncio.TaskGroup() as tasks:
             task = tasks.create_task(answer())

@@ -6,7 +6,7 @@ from importlib import import_module
 import gateway
 from chain.genesis import PARAMETER_RANGES
 from ledger.rules import RULES
-from ledger.schema.record import CategoryRotate, KeyRelease
+from ledger.schema.record import CategoryRotate, KeyGrant
 from ledger.schema.recovery import KeyReseal
 from ledger.schema.succession import KeyInherited
 
@@ -24,7 +24,5 @@ def test_every_fixed_batch_is_within_the_lowest_limits() -> None:
     assert 2 * sizes.pop("TRANSACTION_BYTES_MAX") <= LOWEST["transaction_bytes_max"]
     assert len(sizes) >= 4
     assert max(sizes.values()) <= min(LOWEST["actions_max"], LOWEST["attachments_max"])
-    weight = max(
-        RULES[kind].weight for kind in (CategoryRotate, KeyRelease, KeyReseal, KeyInherited)
-    )
+    weight = max(RULES[kind].weight for kind in (CategoryRotate, KeyGrant, KeyReseal, KeyInherited))
     assert weight * max(sizes.values()) <= LOWEST["transaction_weight_max"]

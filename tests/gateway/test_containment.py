@@ -60,7 +60,7 @@ async def test_each_consumer_defers_a_failed_action_and_retries_it(
     async with running(harness) as gateway:
         await settled(harness, gateway)
         consumers = consumers_of(gateway)
-        assert {"release", "rotation", "expiry", "erasure", "catalogue", "events"} <= {
+        assert {"grants", "rotation", "expiry", "erasure", "records", "events"} <= {
             each.name for each in consumers
         }
         heights = {}

@@ -68,9 +68,9 @@ async def test_full_table_evicts_the_heaviest_senders_entries(
 ) -> None:
     monkeypatch.setattr(module, "FAILURES_MAX", 8)
     failures = failures_of(harness.a)
-    await failures.add(FailurePosition("release", 1, 0, 0), b"quiet", "ValueError")
+    await failures.add(FailurePosition("grants", 1, 0, 0), b"quiet", "ValueError")
     for height in range(2, 30):
-        await failures.add(FailurePosition("release", height, 0, 0), b"loud", "ValueError")
+        await failures.add(FailurePosition("grants", height, 0, 0), b"loud", "ValueError")
 
     def heights(table: Failures) -> list[int]:
         return [each["height"] for each in table.document()["first"]]

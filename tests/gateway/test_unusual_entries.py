@@ -46,8 +46,8 @@ def is_served(harness: Harness, patient: bytes) -> bool:
     state = harness.solo.store.state
     ((category, author, _),) = queries.categories_of(state, patient, 10)
     entry = queries.category(state, patient, category, author)
-    releases = patient_queries.releases_of(state, patient, 10)
-    return entry is not None and entry.epoch == 1 and [each.epoch for each in releases] == [0]
+    key_grants = patient_queries.key_grants_of(state, patient, 10)
+    return entry is not None and entry.epoch == 1 and [each.epoch for each in key_grants] == [0]
 
 
 async def test_corrupt_entry_of_one_patient_affects_no_other(

@@ -15,7 +15,7 @@ from ledger.schema.care import (
     ErasureApprove,
     ErasureAttest,
     GoalReport,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import (
     AccessDecide,
@@ -55,8 +55,8 @@ from tests.ledger.consent_harness import (
     erasure,
     grant,
     hold,
+    key_grant,
     plan,
-    release,
     request,
     revoke,
     rotation,
@@ -211,7 +211,7 @@ def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
         ],
         [harness.prepared("doctor-b", claim)],
         [
-            harness.prepared("gateway-a", rotation(1), release(read_at, epoch=1)),
+            harness.prepared("gateway-a", rotation(1), key_grant(read_at, epoch=1)),
             harness.prepared("gateway-b", ReaderIntroduce(read_at, digest("Dr B"))),
             harness.prepared("anna", revoke(FOR_B), AccessDispute(read_at, None)),
             harness.prepared("auditor-a", AccessResolve(read_at, "justified", digest("fine"))),
@@ -239,7 +239,7 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
         [
             harness.prepared("admin-r", hold()),
             harness.prepared("anna", erasure()),
-            harness.prepared("admin-r", HoldRelease(case_of("anna", "hold"))),
+            harness.prepared("admin-r", HoldLift(case_of("anna", "hold"))),
             harness.prepared("anna", erasure()),
             harness.prepared("admin-a", ErasureApprove(gone)),
             harness.prepared("gateway-b", ErasureAttest(gone), GatewayMark(digest("message"))),

@@ -30,7 +30,7 @@ from ledger.schema.fields import (
     Purpose,
     StandingKey,
 )
-from ledger.schema.record import CategoryRotate, KeyRelease
+from ledger.schema.record import CategoryRotate, KeyGrant
 from ledger.state import DecodedState
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, digest, key, person
 
@@ -81,14 +81,14 @@ def revoke(consent: bytes) -> ConsentRevoke:
 
 def appointment(
     proxy: str,
-    *powers: Permission,
+    *permissions: Permission,
     categories: Sequence[bytes] = (),
     new: bool = False,
     until_ms: int | None = None,
     start_ms: int | None = None,
 ) -> ProxyAppoint:
     keys = ProxyKeys(key(proxy).public, ENCRYPTION) if new else None
-    named = powers or ("care", "consent", "erasure", "read")
+    named = permissions or ("care", "consent", "erasure", "read")
     scope = tuple(sorted(categories))
     return ProxyAppoint(
         person(proxy), keys, tuple(sorted(named)), scope, start_ms, until_ms, guardian=False
@@ -133,10 +133,10 @@ def logged(harness: Harness, log: AccessLog) -> bytes:
     return access_id(log.access, harness.timestamp_ms)
 
 
-def release(
+def key_grant(
     access: bytes, category: bytes = GENERAL, epoch: int = 0, sealed: str = "sealed to reader"
-) -> KeyRelease:
-    return KeyRelease(access, category, epoch, digest(sealed))
+) -> KeyGrant:
+    return KeyGrant(access, category, epoch, digest(sealed))
 
 
 def rotation(epoch: int, owner: bytes = ANNA, category: bytes = GENERAL) -> CategoryRotate:

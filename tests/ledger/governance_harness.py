@@ -15,7 +15,7 @@ from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
     OrganizationReinstate,
-    OrganizationRelease,
+    OrganizationRemove,
     OrganizationRestore,
     OrganizationSuspend,
     ParametersChange,
@@ -101,7 +101,7 @@ def joining(name: str, card: Card) -> ProposalOpen:
 
 def departure(name: str, member: str, successor: str | None = None) -> ProposalOpen:
     loss = "" if successor else "its records"
-    return ProposalOpen(person(name), OrganizationRelease(member, successor, loss))
+    return ProposalOpen(person(name), OrganizationRemove(member, successor, loss))
 
 
 def change(name: str, **values: int) -> ProposalOpen:
@@ -204,11 +204,11 @@ def agree(harness: Harness, proposal: ProposalOpen, concerned: str) -> None:
     ]
     assert harness.submit(voters[0], proposal) == OK
     subject = proposal.subject
-    if isinstance(subject, OrganizationRelease) and subject.successor is not None:
+    if isinstance(subject, OrganizationRemove) and subject.successor is not None:
         voters.sort(key=lambda each: each != administrator_of(harness, subject.successor))
     codes = [harness.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
     assert set(codes) <= {"ok", "proposal.ended"}, codes
-    if isinstance(subject, OrganizationRelease) and subject.successor is not None:
+    if isinstance(subject, OrganizationRemove) and subject.successor is not None:
         hand_over(harness, proposal.proposal, concerned, subject.successor)
 
 

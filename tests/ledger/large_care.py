@@ -15,7 +15,7 @@ from ledger.actions import Action
 from ledger.governance.rates import PROPOSALS
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema import care, consent
-from ledger.schema.consortium import OrganizationRelease, ProposalOpen
+from ledger.schema.consortium import OrganizationRemove, ProposalOpen
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, CATEGORIES_MAX, Period, Purpose
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.identity_change import IdentityComplete
@@ -71,7 +71,7 @@ def largest_card(name: str) -> Card:
 def removal(name: str) -> ProposalOpen:
     """Returns the largest proposal to remove the patient's hospital."""
     lost = (KeyRange(1, 1),) * HANDOVER_KEYS_MAX
-    return ProposalOpen(person(name), OrganizationRelease(HOME, CLINIC, "x" * LOSS_MAX, lost))
+    return ProposalOpen(person(name), OrganizationRemove(HOME, CLINIC, "x" * LOSS_MAX, lost))
 
 
 class LargeCare:
@@ -111,7 +111,7 @@ class LargeCare:
         self.submit(READER, reads)
         self.accesses = [build.logged(chain, each) for each in reads]
         self.submit("anna", [consent.AccessDispute(self.accesses[0], digest("why"))])
-        self.submit(f"{HOME}-service", [build.release(self.accesses[0])])
+        self.submit(f"{HOME}-service", [build.key_grant(self.accesses[0])])
         self.submit(READER, [build.request("please", categories=SCOPE)])
         self.submit(READER, [build.emergency("crash")])
         for each in OTHERS:
@@ -175,7 +175,7 @@ class LargeCare:
             (READER, care.EmergencyClose(CRASH)),
             (f"{HOME}-auditor", care.EmergencyReview(reviewed, "justified", None)),
             (f"{HOME}-auditor", consent.AccessResolve(self.accesses[0], "justified", None)),
-            (f"{HOME}-service", build.release(self.accesses[1], CATEGORIES[-2])),
+            (f"{HOME}-service", build.key_grant(self.accesses[1], CATEGORIES[-2])),
             ("proxy", build.grant(build.consent_of("anna", READER, name), categories=SCOPE)),
             ("anna", build.revoke(PERMIT)),
             ("anna", consent.AccessDispute(self.accesses[1], None)),
@@ -183,7 +183,7 @@ class LargeCare:
             ("anna", build.erasure(name, record=RECORDS[-2])),
             ("anna", consent.ProxyRevoke(ANNA, person("proxy"))),
             (admin, care.ErasureApprove(case_of("anna", "erasure"))),
-            (admin, care.HoldRelease(HOLD)),
+            (admin, care.HoldLift(HOLD)),
             (admin, build.hold(name)),
             (admin, build.hold(name, OTHERS[0])),
             (admin, governance.change(name, term_blocks=5)),

@@ -40,7 +40,7 @@ from tests.ledger.supply.harness import (
 )
 from tests.ledger.supply.quality_harness import (
     CASE,
-    acknowledgement,
+    acknowledgment,
     quarantine,
     recall,
     suspect_report,
@@ -154,7 +154,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
         assert chain.observe("manufacturer", "inspecting", one).ok
     actions = (
         recall(lot(gtin=COLD)),
-        acknowledgement(),
+        acknowledgment(),
         RegisterAssign(COLD, "rival"),
         LotAmend(lot(gtin=COLD), expires_ms + 1, "Shortage"),
         quarantine(one),

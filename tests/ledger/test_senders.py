@@ -38,7 +38,7 @@ from ledger.schema.identity import (
     ValidKey,
 )
 from ledger.schema.identity_change import IDENTITY_CHANGE
-from ledger.schema.record import CATEGORY, RECORD, RELEASE, CategoryOpen, CategoryRotate
+from ledger.schema.record import CATEGORY, KEY_GRANT, RECORD, CategoryOpen, CategoryRotate
 from ledger.state import decoded
 from tests.ledger.consent_harness import HOSPITAL_A, access, grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
@@ -210,7 +210,7 @@ def test_no_action_gives_staff_a_patients_key_or_an_unlogged_read(accepted: list
     for each in filter(is_person_on_staff, accepted):
         state, principal = decoded(each.before.state), person(each.sender.name)
         for state_key, raw in each.writes.items():
-            for table in (CATEGORY, RELEASE, RECORD):
+            for table in (CATEGORY, KEY_GRANT, RECORD):
                 if state_key.startswith(table.prefix):
                     owner = state_key.removeprefix(table.prefix)[:OWNER_BYTES]
                     assert PRINCIPAL.get(state, owner) is None, (each.example, each.sender)
@@ -265,7 +265,7 @@ def opens(each: Accepted, after: EdgeCaseHarness, target: Target) -> bool:
     place = (target.patient, target.category, target.author)
     current = CATEGORY.get(state, *place)
     assert current is not None
-    if current.opened_by == sender or RELEASE.get(state, *place, current.epoch, sender):
+    if current.opened_by == sender or KEY_GRANT.get(state, *place, current.epoch, sender):
         return True
     old, new = (ORGANIZATION.get(it, "hospital-a") for it in (before, state))
     assert old is not None
@@ -336,7 +336,7 @@ def test_enrolled_service_cannot_act_as_the_gateway(accepted: list[Accepted]) ->
     for each in sent:
         assert not each.example.startswith(("patient.", "key.re", "reader.", "record.reseal"))
         for state_key, raw in each.writes.items():
-            if state_key.startswith((CATEGORY.prefix, RELEASE.prefix)):
+            if state_key.startswith((CATEGORY.prefix, KEY_GRANT.prefix)):
                 assert organization_owner(each.sender.member) in state_key, each.example
                 assert person(PATIENT) not in state_key, each.example
             if raw is not None and state_key.startswith(ACCESS.prefix):
@@ -367,5 +367,5 @@ def test_leased_key_sets_no_key_for_its_organization(accepted: list[Accepted]) -
     for each in leased:
         if each.example.startswith(("proposal.", "identity.")):
             continue  # The other members, or a privacy officer with a wallet, approve these.
-        lasting = (PRINCIPAL.prefix, ORGANIZATION.prefix, CATEGORY.prefix, RELEASE.prefix)
+        lasting = (PRINCIPAL.prefix, ORGANIZATION.prefix, CATEGORY.prefix, KEY_GRANT.prefix)
         assert not [it for it in each.writes if it.startswith(lasting)], (each.example, each.sender)

@@ -23,7 +23,7 @@ from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
-from client.models.patients import KeyGrant, ListedAccess
+from client.models.patients import ListedAccess, ListedKeyGrant
 from client.reading import category_name, open_record
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
@@ -269,7 +269,7 @@ class Gateways:
         async with self.network.api(node) as api:
             return [each async for each in api.items(endpoints.ACCESSES, pseudonym)]
 
-    async def key_grants(self, pseudonym: bytes, node: str = A) -> list[KeyGrant]:
+    async def key_grants(self, pseudonym: bytes, node: str = A) -> list[ListedKeyGrant]:
         async with self.network.api(node) as api:
             return [each async for each in api.items(endpoints.KEY_GRANTS, pseudonym)]
 

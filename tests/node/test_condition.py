@@ -69,7 +69,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "clock ahead": (replace(HEALTHY, clock_ms=-3_600_000), "clock.differs", "3600 s ahead of"),
     "rejected a decided block": (
         replace(HEALTHY, refused=Refused(7, "block.time_off", 1.0)),
-        "proposal.refused",
+        "proposal.rejected",
         "block 7 (block.time_off)",
     ),
     "passed over": (replace(HEALTHY, unaccepted=Unaccepted(2, 1.0)), "proposals.not_accepted", "2"),
@@ -86,9 +86,9 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
     "foreign key": (replace(HEALTHY, has_organization_key=False), "gateway.foreign_key", "lacks"),
     "stuck consumer": (
-        replace(HEALTHY, stuck=StuckConsumer("release", 7, 60.0)),
+        replace(HEALTHY, stuck=StuckConsumer("grants", 7, 60.0)),
         "gateway.stalled",
-        "`release` has not advanced past block 7 for 60 s",
+        "`grants` has not advanced past block 7 for 60 s",
     ),
 }
 HARMLESS: Final[dict[str, Facts]] = {
@@ -244,15 +244,15 @@ async def test_node_that_rejects_a_decided_block_reports_it_for_every_code(
         for code in sorted(found):
             reject(four, "wholesaler", code)
             await commit(four, "hospital-b")
-            await async_until(lambda: "proposal.refused" in codes(four, "wholesaler"))
+            await async_until(lambda: "proposal.rejected" in codes(four, "wholesaler"))
             told = next(
-                each for each in outlier.backend.reasons() if each.code == "proposal.refused"
+                each for each in outlier.backend.reasons() if each.code == "proposal.rejected"
             )
             assert f"({code})" in told.cause
-            assert "proposal.refused" not in codes(four, "hospital-b")
+            assert "proposal.rejected" not in codes(four, "hospital-b")
             del outlier.node.proposals.validate  # type: ignore[attr-defined]
             await commit(four, "hospital-b")
-            await async_until(lambda: "proposal.refused" not in codes(four, "wholesaler"))
+            await async_until(lambda: "proposal.rejected" not in codes(four, "wholesaler"))
 
 
 async def test_node_reports_that_its_proposals_are_rejected(

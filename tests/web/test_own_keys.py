@@ -257,7 +257,7 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     press(own, "Agree without waiting")
     shows(own, "How do I sign in?")
     not_resealed_yet = {"items": [], "next": None}
-    phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
+    phone.route("**/key-grants?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
     enter(phone)
     shows(phone, "Hospital A connected a new phone", "no one has added any in your name")
     check(phone)
@@ -420,7 +420,7 @@ def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_a
     press(phone, "I agree")
     shows(own, "can now act for you")
     (listed,) = patient.do("proxy", "list")["proxies"]
-    assert (listed["powers"], listed["guardian"]) == (["care", "read"], True)
+    assert (listed["permissions"], listed["guardian"]) == (["care", "read"], True)
 
 
 def test_reused_altered_and_canceled_invitations_sign_nothing(

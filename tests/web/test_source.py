@@ -111,7 +111,7 @@ def test_reasons_include_the_values_for_their_placeholders() -> None:
         refused=Refused(7, "", 0),
         unaccepted=Unaccepted(2, 0),
         attachments_missing=5,
-        stuck=StuckConsumer("release", 7, 99),
+        stuck=StuckConsumer("grants", 7, 99),
     )
     found = reasons(facts)
     assert len(found) == 7

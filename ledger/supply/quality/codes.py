@@ -25,7 +25,7 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "excursion.unknown": Explanation(
             "The item is not on hold for a temperature excursion.", "Check the item's identifier."
         ),
-        "quarantine.in_force": Explanation(
+        "quarantine.exists": Explanation(
             "The organization has already quarantined this item, lot or product.",
             "To change the reason, lift the existing quarantine first.",
         ),

@@ -22,7 +22,7 @@ from ledger.schema.goods import (
     HELD_BY_MANUFACTURER,
     HELD_BY_REGULATOR,
 )
-from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantinePlace, QuarantineRelease
+from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantineLift, QuarantinePlace
 from ledger.schema.supply_fields import Right
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import has_goods, hold_amount
@@ -55,7 +55,7 @@ def place(request: Request, action: QuarantinePlace) -> None:
     known = QUARANTINE.get(request.state, action.subject, request.author)
     # A manufacturer's or regulator's event may have quarantined only its own stock.
     if known is not None and not (is_class(action.subject) and known.right != rights[0]):
-        raise Rejected("quarantine.in_force", "subject")
+        raise Rejected("quarantine.exists", "subject")
     impose(request, action.subject, rights[0], action.reason, action.note)
 
 
@@ -70,7 +70,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
         place_hold(request.state, subject, BITS[right])
 
 
-def release(request: Request, action: QuarantineRelease) -> None:
+def lift(request: Request, action: QuarantineLift) -> None:
     """Lifts a quarantine. Only a person at a regulator or at the member that placed it may do so.
 
     A quarantine that an item inherited from its container belongs to a role (custodian,
@@ -84,14 +84,14 @@ def release(request: Request, action: QuarantineRelease) -> None:
     key = QUARANTINE.key(action.subject, organization_owner(action.organization))
     entry = request.state.read(key, QUARANTINE)
     by_event = _is_held_by_event(request, action.subject, organization)
-    amount_released = is_class(action.subject) and hold_amount(
+    amount_lifted = is_class(action.subject) and hold_amount(
         request.state, action.subject, action.organization, held=False
     )
     lifted: tuple[Right, ...] = ()
     if entry is not None:
         request.state.write(key, QUARANTINE, None)
         lifted = (entry.right,)
-    elif not amount_released:
+    elif not amount_lifted:
         lifted = _inherited(request, action.subject, organization)
         if not (lifted or by_event):
             raise Rejected("quarantine.unknown", "subject")

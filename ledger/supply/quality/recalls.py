@@ -17,10 +17,10 @@ from ledger.authority import is_regulator
 from ledger.request import Request
 from ledger.schema.goods import LOT, PRODUCT, VOUCHED, Recalled
 from ledger.schema.quality import (
-    ACKNOWLEDGEMENT,
+    ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
-    AcknowledgementEntry,
+    AcknowledgmentEntry,
     Ahead,
     CoveredEntry,
     RecallAcknowledge,
@@ -169,14 +169,14 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
     and has dispensed, and how many patients it has identified and notified."""
     if _read(request, action.recall).closed_ms is not None:
         raise Rejected("recall.closed", "recall")
-    entry = AcknowledgementEntry(
+    entry = AcknowledgmentEntry(
         action.held,
         action.dispensed,
         action.resolved,
         action.notified,
         request.block.timestamp_ms,
     )
-    ACKNOWLEDGEMENT.put(request.state, action.recall, request.author, entry=entry)
+    ACKNOWLEDGMENT.put(request.state, action.recall, request.author, entry=entry)
 
 
 def close(request: Request, action: RecallClose) -> None:

@@ -24,7 +24,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.policies import DAY_MS
 from ledger.schema.quality import (
-    ACKNOWLEDGEMENT,
+    ACKNOWLEDGMENT,
     EXCURSION,
     QUARANTINE,
     RECALL,
@@ -169,7 +169,7 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
             lots.setdefault("recall.dispensed", {})[lot] = None
         if any(view.state.scan(EXPORT.prefix_for(lot, view.member))):
             lots.setdefault("recall.exported", {})[lot] = None
-    if ACKNOWLEDGEMENT.get(decoded(view.state), recall, organization_owner(view.member)):
+    if ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member)):
         lots.pop("recall.dispensed", None)
         lots.pop("recall.exported", None)
     return tuple(

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.queries import organizations
 from ledger.schema.quality import (
-    ACKNOWLEDGEMENT,
+    ACKNOWLEDGMENT,
     EVENT_EXCURSION,
     EXCURSION,
     QUARANTINE,
@@ -17,7 +17,7 @@ from ledger.schema.quality import (
     SUSPECT,
     SUSPICION,
     VERIFICATION,
-    AcknowledgementEntry,
+    AcknowledgmentEntry,
     ExcursionEntry,
     QuarantineEntry,
     RecallEntry,
@@ -56,14 +56,14 @@ def recalls(
     return RECALL.page(state, b"", limit, after)
 
 
-def acknowledgements(
+def acknowledgments(
     state: StateReader, recall: bytes
-) -> tuple[tuple[str, AcknowledgementEntry | None], ...]:
-    """Returns (organization id, recall acknowledgement or None) pairs, sorted by id. Former members
+) -> tuple[tuple[str, AcknowledgmentEntry | None], ...]:
+    """Returns (organization id, recall acknowledgment or None) pairs, sorted by id. Former members
     are included, so that patients who got recalled goods from them are not overlooked."""
     view = decoded(state)
     return tuple(
-        (each.id, ACKNOWLEDGEMENT.get(view, recall, organization_owner(each.id)))
+        (each.id, ACKNOWLEDGMENT.get(view, recall, organization_owner(each.id)))
         for each in organizations(state)
     )
 

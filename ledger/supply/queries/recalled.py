@@ -18,7 +18,7 @@ from ledger.schema.goods import (
     DispensingEntry,
     EventEntry,
 )
-from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgementEntry, CoveredEntry
+from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, CoveredEntry
 from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
@@ -27,7 +27,7 @@ from ledger.supply.naming import ANY_GOODS, gtin_of, is_product, product_name, w
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event
-from ledger.supply.queries.quality import acknowledgements
+from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
@@ -78,13 +78,13 @@ class DispensingsPage(NamedTuple):
 class Progress(NamedTuple):
     """One member's progress in a recall. `held` is the recalled quantity that it has or is to
     receive, and `dispensed` what it gave to patients, excluding partly used packs. `dispensings`
-    counts the events in which it did so, and `acknowledgement` is its response, if any."""
+    counts the events in which it did so, and `acknowledgment` is its response, if any."""
 
     organization: str
     held: Totals
     dispensed: Totals
     dispensings: int
-    acknowledgement: AcknowledgementEntry | None
+    acknowledgment: AcknowledgmentEntry | None
 
 
 Place = Literal["unanswered", "held", "in_transit", "returned", "removed", "exported", "dispensed"]
@@ -176,7 +176,7 @@ def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
 
 def progress_of(state: StateReader, recall: bytes) -> Overview:
     """Returns each member's progress in a recall, and where the recalled goods are."""
-    answers = dict(acknowledgements(state, recall))
+    answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
     cut = False
@@ -196,23 +196,23 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:
         for member, count in dispensers(state, lot):
             found.setdefault(member, _Figures()).dispensings += count
     result = []
-    for name, acknowledgement in answers.items():
-        if name in found or acknowledgement is not None:
+    for name, acknowledgment in answers.items():
+        if name in found or acknowledgment is not None:
             figures = found.get(name) or _Figures()
             held, dispensed = totals_of(figures.held), totals_of(figures.dispensed)
             cut = cut or max(len(held), len(dispensed)) > UNITS_MAX
             held, dispensed = held[:UNITS_MAX], dispensed[:UNITS_MAX]
-            result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgement))
+            result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgment))
     shares = tuple(Share(place, amount) for place in sums for amount in totals_of(sums[place]))
     return Overview(tuple(result), cut, shares)
 
 
 def _place_of(
-    goods: Inventory, manufacturer: str | None, answers: Mapping[str, AcknowledgementEntry | None]
+    goods: Inventory, manufacturer: str | None, answers: Mapping[str, AcknowledgmentEntry | None]
 ) -> Place | None:
     """Classifies where recalled goods are, such as "held" or "returned". Returns None for goods
     that a transformation consumed, because the lots made from them are counted instead. `answers`
-    has each member's acknowledgement of the recall."""
+    has each member's acknowledgment of the recall."""
     if goods.state != IN_HAND:
         return _PLACES.get(goods.state)
     if goods.member == manufacturer:

@@ -28,8 +28,8 @@ from ledger.schema.care import (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
+    HoldLift,
     HoldPlace,
-    HoldRelease,
 )
 from ledger.schema.consent import (
     AccessLog,
@@ -42,8 +42,8 @@ from ledger.schema.goods import SupplyCapture
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep
 from ledger.schema.person import RecordMove
 from ledger.schema.quality import (
+    QuarantineLift,
     QuarantinePlace,
-    QuarantineRelease,
     RecallClose,
     RecallOpen,
     SuspectReport,
@@ -74,13 +74,13 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     ErasureApprove,
     ErasureAttest,
     HoldPlace,
-    HoldRelease,
+    HoldLift,
     RecordMove,
     *get_args(ChangeStep),
 )
 GOODS: Final[tuple[type[Record], ...]] = (
     QuarantinePlace,
-    QuarantineRelease,
+    QuarantineLift,
     RecallClose,
     RecallOpen,
     SupplyCapture,
@@ -235,7 +235,7 @@ def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - 
             return emergency
         case ErasureApprove(erasure=erasure) | ErasureAttest(erasure=erasure):
             return erasure
-        case HoldPlace(hold=hold) | HoldRelease(hold=hold):
+        case HoldPlace(hold=hold) | HoldLift(hold=hold):
             return hold
         case _:
             raise AssertionError("unexpected kind of action")
@@ -262,7 +262,7 @@ def _subject_and_goods(action: Action, state: StateReader) -> _Subject | None:
             found = islice(covered(state, action.recall), RECALLED_NAMED_MAX)
             named = (each.item_class for _, each in found)
             return action.recall, tuple(each for each in named if is_class(each))
-        case QuarantinePlace() | QuarantineRelease():
+        case QuarantinePlace() | QuarantineLift():
             return None, (action.subject,)
         case SuspectReport():
             return action.report, (action.item,)

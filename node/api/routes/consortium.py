@@ -22,7 +22,7 @@ from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner
 from ledger.request import is_blocked
-from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, OrganizationRestore
+from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
 from ledger.state import StateReader, decoded
 from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
@@ -116,7 +116,7 @@ async def get_proposal(call: Call) -> CountedProposal:
         card, goods = None, None
         if isinstance(subject, OrganizationAdmit | OrganizationRestore):
             card = card_fingerprint(subject.card)
-        if isinstance(subject, OrganizationRelease):
+        if isinstance(subject, OrganizationRemove):
             goods = _remaining_goods(state, subject.organization)
         return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, goods)
 

@@ -8,11 +8,17 @@ from msgspec.structs import replace
 from client import endpoints
 from client.crypto.content import HEADER_BYTES
 from client.models.paging import Page
-from client.models.patients import KeyGrant, ListedCategory, ListedRecord, Reader, RecordPreview
+from client.models.patients import (
+    ListedCategory,
+    ListedKeyGrant,
+    ListedRecord,
+    Reader,
+    RecordPreview,
+)
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import author_of
-from ledger.access.patient_queries import release_cursor
+from ledger.access.patient_queries import key_grant_cursor
 from ledger.ids import owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.record import CATEGORY, RECORD, CategoryEntry, RecordEntry
@@ -137,16 +143,18 @@ async def get_category(call: Call) -> ListedCategory:
 
 
 @ROUTES.get(endpoints.KEY_GRANTS, PATIENT_DATA, PATIENT, _CATEGORY_FILTER, *paginated(52))
-async def list_key_grants(call: Call) -> Page[KeyGrant]:
+async def list_key_grants(call: Call) -> Page[ListedKeyGrant]:
     """Lists the readers to whom a patient's category keys were sealed."""
     owner, category = call.arguments["owner"], call.arguments["category"]
     await check_owner(call, owner, "consent", category or None)
 
     def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
-        found = patient_queries.releases_of(state, owner, limit, after and owner + after, category)
-        return [(release_cursor(owner, each)[len(owner) :], each) for each in found]
+        found = patient_queries.key_grants_of(
+            state, owner, limit, after and owner + after, category
+        )
+        return [(key_grant_cursor(owner, each)[len(owner) :], each) for each in found]
 
-    return await read_page(call, rows, lambda _, grant: KeyGrant(*grant))
+    return await read_page(call, rows, lambda _, grant: ListedKeyGrant(*grant))
 
 
 def describe_principal(

@@ -34,7 +34,7 @@ STEPS: Final[Mapping[StepCode, str]] = {
     "await_manufacturer": (
         "store the goods apart, at the right temperature, and ask the manufacturer"
     ),
-    "await_release": "store the pack apart until the quarantine is lifted, and use another",
+    "await_lift": "store the pack apart until the quarantine is lifted, and use another",
     "check_records": "set the pack aside, and check whether your site recorded that by mistake",
     "check_scanner": "correct the scanner's settings, or type the code",
     "scan_pack": "scan the square code on a single pack",
@@ -51,7 +51,7 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "expired": "dispose",
     "suspect": "report",
     "excursion": "await_manufacturer",
-    "quarantined": "await_release",
+    "quarantined": "await_lift",
     "unknown": "report",
     "serial_hidden": "request_key",
     "lot_differs": "report",

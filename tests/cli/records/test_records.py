@@ -21,7 +21,7 @@ from ledger.codes import REJECTIONS
 from ledger.ids import derived_categories
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import ReaderIntroduce
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from testnet.state import load_testnet, save_testnet
 from tests.cli.member_commands import SAMPLES, PatientCommands
 from tests.cli.terminal import descriptor
@@ -177,7 +177,7 @@ def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
 
 def test_key_grant_timeout_names_the_author(cli: PatientCommands) -> None:
     cli.permit()
-    cli.command_node.held_back = (KeyRelease,)
+    cli.command_node.held_back = (KeyGrant,)
     late = cli.fails("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
     assert (late["code"], late["exit_code"]) == ("E044", 6)
     assert "hospital-a" in late["cause"]
@@ -201,7 +201,7 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
 
 
 def test_standing_consent_includes_the_keys(cli: PatientCommands) -> None:
-    cli.command_node.held_back = (KeyRelease,)
+    cli.command_node.held_back = (KeyGrant,)
     cli.permit("--standing", "--category", "general", "--purpose", "TREAT")
     opened = cli.run("record", "get", cli.record, "--as", "hospital-b", "--wait", "1")
     assert json.loads(opened.out)["resourceType"] == "Observation"
@@ -298,7 +298,7 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     assert (seen["id"], seen["reason"], seen["status"]) == (opened["emergency"], CANARY, "open")
     review = ("emergency", "review", opened["emergency"], "--outcome", "justified", "--as")
     early = cli.fails(*review, "hospital-a-auditor")
-    assert "emergency.in_force" in early["cause"]
+    assert "emergency.not_ended" in early["cause"]
     cli.ok("emergency", "close", opened["emergency"], "--as", "hospital-b-doctor")
     assert cli.fails("record", "get", summary, *read)["code"] == "E032"
     assert "sender.wrong_kind" in cli.fails(*review, "hospital-b-doctor")["cause"]
@@ -613,7 +613,7 @@ def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
             *("--days", "30", "--as", cli.patient),
         )
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
-    assert (listed["id"], listed["powers"]) == (made["proxy"], ["consent", "read"])
+    assert (listed["id"], listed["permissions"]) == (made["proxy"], ["consent", "read"])
     assert listed["status"] == "active"
     opened = cli.run("record", "get", cli.record, "--as", "aunt")
     assert json.loads(opened.out)["resourceType"] == "Observation"

@@ -175,7 +175,7 @@ def test_quality_actions_use_the_tag_of_a_hidden_pack(cli: SupplyCommands) -> No
     found = cli.ok("supply", "locate", pack, "--as", "manufacturer")
     assert found["holds"] == ["quarantined"]
     assert [each["subject"] for each in found["reasons"]] == [pack]
-    cli.ok("supply", "quarantine", "release", pack, "--as", ADMINISTRATOR)
+    cli.ok("supply", "quarantine", "lift", pack, "--as", ADMINISTRATOR)
     cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "wholesaler")
     cli.ok("supply", "verification", "request", pack, "--as", "wholesaler")
     asked = cli.ok("supply", "verification", "list", "--as", "regulator")

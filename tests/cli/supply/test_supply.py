@@ -41,7 +41,7 @@ def test_locate_shows_the_holders_of_a_lot(cli: SupplyCommands) -> None:
     cli.capture("wholesaler", events.receiving("wholesaler", packs[:1], AT_MS))
     found = cli.locate(f"(01){PRODUCT}(10){lot}")
     held = {
-        (each["organization"], each["receiver"], each["fate"]): each["pieces"]
+        (each["organization"], each["receiver"], each["outcome"]): each["pieces"]
         for each in found["holders"]
     }
     assert held == {
@@ -404,7 +404,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
     (progress,) = (each for each in shown["progress"] if each["organization"] == "hospital-a")
     counted = [each[0]["mantissa"] for each in (progress["held"], progress["dispensed"])]
     assert (counted, progress["dispensings"]) == ([2, 1], 2), "the refused one is recorded"
-    assert progress["acknowledgement"]["notified"] == 1
+    assert progress["acknowledgment"]["notified"] == 1
     assert recall in [
         each["id"] for each in cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
     ]
@@ -521,7 +521,7 @@ def test_document_without_exactly_one_event_or_too_large_is_reported_as_invalid(
     assert (found["patient"], found["why"]) == (None, code)
 
 
-def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
+def test_quarantine_is_placed_and_lifted(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     cli.ok(
         *("supply", "quarantine", "place", barcode(pack), "--reason", "damage"),
@@ -533,7 +533,7 @@ def test_quarantine_is_placed_and_released(cli: SupplyCommands) -> None:
     assert (reason["organization"], reason["reason"]) == ("hospital-a", "damage")
     ran = cli.run("supply", "verify", pack, "--as", "hospital-a", "--json")
     assert [each["code"] for each in ran.document["findings"]] == ["quarantined"]
-    cli.ok("supply", "quarantine", "release", pack, "--as", "hospital-a-doctor")
+    cli.ok("supply", "quarantine", "lift", pack, "--as", "hospital-a-doctor")
     assert cli.locate(pack)["holds"] == []
 
 
@@ -565,7 +565,7 @@ def test_verification_request_encodes_the_lot_like_a_commissioning(cli: SupplyCo
     assert waiting["verification"]["lot"]["lot"] == "A%2F1"
 
 
-def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands) -> None:
+def test_unserialized_goods_are_reported_and_lifted_by_lot(cli: SupplyCommands) -> None:
     lot = f"01/{PRODUCT}/10/SUSPECT"
     label = f"(01){PRODUCT}(17)310630(10)SUSPECT"
     made = events.making("manufacturer", lot, "9", "", EXPIRY, AT_MS)
@@ -581,7 +581,7 @@ def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands
     assert held() == [{"mantissa": 9, "exponent": 0, "unit": ""}]
     asked = cli.ok("supply", "verification", "request", label, "--as", "hospital-a")
     assert asked["lot"] == "SUSPECT"
-    cli.ok("supply", "quarantine", "release", label, "--as", "hospital-a-doctor")
+    cli.ok("supply", "quarantine", "lift", label, "--as", "hospital-a-doctor")
     assert held() == [None]
 
 
@@ -610,7 +610,7 @@ def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> N
     assert "the goods are in quarantine" in reply
     quiet = cli.output("supply", "alerts", "--since", 10**9, "--as", "wholesaler")
     assert "no rejected attempts since height 1000000000" in quiet
-    cli.ok("supply", "quarantine", "release", pack, "--as", "hospital-a-doctor")
+    cli.ok("supply", "quarantine", "lift", pack, "--as", "hospital-a-doctor")
 
 
 @pytest.mark.parametrize(
@@ -633,7 +633,7 @@ def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> N
             ("verification", "request", f"01/{PRODUCT}/21/1", "--lot", "L", "--expiry", "x"),
             "2027-06-30",
         ),
-        (("quarantine", "release", f"01/{PRODUCT}/21/1", "--of", "nobody"), "unknown organization"),
+        (("quarantine", "lift", f"01/{PRODUCT}/21/1", "--of", "nobody"), "unknown organization"),
     ],
 )
 def test_invalid_identifier_is_a_usage_error_with_a_fix(

@@ -208,9 +208,9 @@ async def test_a_proxys_connection_covers_only_what_the_proxy_may_read(
     )
     own = await app.permit(liz, categories=(secret,))
     proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(2)]
-    for proxy, powers in zip(proxies, (("consent",), ("consent", "read")), strict=True):
+    for proxy, permissions in zip(proxies, (("consent",), ("consent", "read")), strict=True):
         builder = harness.builder(liz)
-        builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(powers), new=True)
+        builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(permissions), new=True)
         await harness.finish(builder)
     blind, son = proxies
     for person, consent in (

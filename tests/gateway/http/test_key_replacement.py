@@ -17,7 +17,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import owner_of
 from ledger.schema.identity import KeyRotate
-from ledger.schema.record import RELEASE
+from ledger.schema.record import KEY_GRANT
 from ledger.state import decoded
 from node.operator.errors import CommitTimeout
 from tests.cli.member_commands import FAST, settings
@@ -160,8 +160,8 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     place = (owner_of(record), target.category, target.author, entry.content.epoch)
     epoch = patient_queries.epoch(state, *place)
     assert epoch is not None
-    release = RELEASE.get(state, *place, wallet.author)
-    raw = harness.solo.attachments.read(epoch.seals if release is None else release.sealed)
+    key_grant = KEY_GRANT.get(state, *place, wallet.author)
+    raw = harness.solo.attachments.read(epoch.seals if key_grant is None else key_grant.sealed)
     try:
         open_category_key(
             raw, CategoryName(*place), harness.hospitals.genesis.chain_id, wallet.keyring()

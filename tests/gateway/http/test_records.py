@@ -69,7 +69,7 @@ async def test_missing_key_grant_is_a_non_retryable_error(
     await harness.a.stop()
     harness.b.gateway.reader._awaited_keys._grant_timeout_s = 0.01
     reply = await read(harness.b, record_of(harness, pseudonym))
-    assert (reply.status, reply.document["code"]) == (424, "key.not_released")
+    assert (reply.status, reply.document["code"]) == (424, "key.not_granted")
 
 
 async def test_content_route_access_rules(harness: Harness) -> None:

@@ -26,7 +26,7 @@ from ledger.access import patient_queries
 from ledger.governance import queries as governance_queries
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
-from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, ProposalVote, Subject
+from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, ProposalVote, Subject
 from ledger.schema.goods import EVENT
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.succession import HandoverOffer, KeyRange
@@ -94,7 +94,7 @@ async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: s
     await settled(harness.b)
     await harness.b.stop()
     heir = None if successor is None else successor.member
-    proposal = await proposed(harness, OrganizationRelease(B, heir, "" if heir else "its records"))
+    proposal = await proposed(harness, OrganizationRemove(B, heir, "" if heir else "its records"))
     await votes(harness, proposal, *more_voters, A, "wholesaler")
     if successor is not None:
         await hand_over(harness, proposal, harness.b.staff["service"], successor.member)
@@ -164,7 +164,7 @@ async def test_successor_of_a_successor_also_has_the_keys(harness: Harness, tmp_
     liz, path = await patient_of_b(harness)
     async with admitted(harness, tmp_path) as clinic:
         await b_leaves(harness, clinic, NEW)
-        proposal = await proposed(harness, OrganizationRelease(NEW, A, ""))
+        proposal = await proposed(harness, OrganizationRemove(NEW, A, ""))
     await votes(harness, proposal, A, "wholesaler")
     await hand_over(harness, proposal, clinic.staff["service"], A)
     await settled(harness.a)
@@ -180,8 +180,8 @@ async def test_successor_reseals_old_records_to_a_patients_new_key(harness: Harn
     builder.rotate_keys(liz.principal, phone.signing_key, card(phone).encryption_key, 0)
     await harness.finish(builder)
     await settled(harness.a)
-    (release,) = patient_queries.releases_of(harness.solo.store.state, liz.principal, 9)
-    sealed, name = harness.solo.attachments.read(release.entry.sealed), key_name(harness, path)
+    (key_grant,) = patient_queries.key_grants_of(harness.solo.store.state, liz.principal, 9)
+    sealed, name = harness.solo.attachments.read(key_grant.entry.sealed), key_name(harness, path)
     keyring = [(liz.principal, phone.encryption_keys[0])]
     assert open_category_key(sealed, name, harness.hospitals.genesis.chain_id, keyring).name == name
 
@@ -208,7 +208,7 @@ async def test_successor_accepts_only_a_handover_that_has_every_listed_key(
     await harness.b.stop()
     service = harness.b.staff["service"]
     (old,), (new,) = service.organization_keys, (await rekeyed(harness, B)).organization_keys
-    proposal = await proposed(harness, OrganizationRelease(B, A, ""))
+    proposal = await proposed(harness, OrganizationRemove(B, A, ""))
     await votes(harness, proposal, A, "wholesaler")
     ours, wrong = harness.a.gateway.submitter.recipient.key, service.encryption_keys[0]
     for keys, to in (((new,), ours), ((new, wrong), ours), ((new, old), wrong.public)):
@@ -233,7 +233,7 @@ async def test_lost_key_in_a_chain_of_successors_leaves_the_other_keys_usable(
     async with admitted(harness, tmp_path) as clinic:
         await b_leaves(harness, clinic, NEW)
     wallet = await rekeyed(harness, NEW)
-    proposal = await proposed(harness, OrganizationRelease(NEW, A, "older", (KeyRange(1, 1),)))
+    proposal = await proposed(harness, OrganizationRemove(NEW, A, "older", (KeyRange(1, 1),)))
     await votes(harness, proposal, A, "wholesaler")
     await hand_over(harness, proposal, wallet, A)
     await settled(harness.a)
@@ -250,7 +250,7 @@ async def test_without_a_successor_only_the_patient_has_the_key(
     await permit(harness, liz, A)
     harness.a.gateway.reader._awaited_keys._grant_timeout_s = 0.01
     refused = await harness.a.get(path)
-    assert refused.reason == "key.not_released"
+    assert refused.reason == "key.not_granted"
     assert b"left the consortium without a successor" in refused.body
 
 

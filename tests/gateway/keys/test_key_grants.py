@@ -116,13 +116,13 @@ async def test_grants_for_one_block_share_a_transaction(consumers: Consumers) ->
         await asyncio.gather(*logging)
         await consumers.settled()
     assert len(granted_keys(harness)) == 2
-    releasing = [
+    granting = [
         height
         for height in range(before + 1, harness.height() + 1)
         if (block := harness.solo.store.block(height)) is not None
-        and any(b"key.release" in raw for raw in block.transactions)
+        and any(b"key.grant" in raw for raw in block.transactions)
     ]
-    assert len(releasing) <= 2
+    assert len(granting) <= 2
 
 
 async def test_no_grant_for_reads_by_the_author_or_the_patient(
@@ -220,8 +220,8 @@ async def test_emergency_surge_is_logged_before_the_next_grant(
     reported = [each.message for each in caplog.records if each.name == "medlock.gateway"]
     surge = next(place for place, each in enumerate(reported) if "opened 10 emergencies" in each)
     assert reported[surge].startswith("hospital-b ")
-    release = next(place for place, each in enumerate(reported) if "granted 1 keys" in each)
-    assert surge < release
+    key_grant = next(place for place, each in enumerate(reported) if "granted 1 keys" in each)
+    assert surge < key_grant
 
 
 async def test_proxy_is_granted_the_key_personally(consumers: Consumers) -> None:
@@ -258,8 +258,8 @@ async def test_replay_after_a_restart_grants_nothing_twice(
     async with consumers.following():
         await async_until(lambda: epochs(harness) == [0])
         await consumers.settled()
-    assert harness.a.vault.cursor("release") == harness.height()
-    harness.a.vault.rewind("release")
+    assert harness.a.vault.cursor("grants") == harness.height()
+    harness.a.vault.rewind("grants")
     before = harness.height()
     async with consumers.following():
         await consumers.settled()

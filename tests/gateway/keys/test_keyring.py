@@ -60,7 +60,7 @@ async def test_finds_a_key_granted_for_an_access(harness: Harness) -> None:
     await hospital.reader.outcomes(hospital.requester(), [record])
     (access,) = _access_ids(harness)
     assert await harness.b.keyring.find(harness.general.name) is None
-    await harness.release(access, harness.general)
+    await harness.grant_key(access, harness.general)
     assert await harness.b.keyring.find(harness.general.name) == harness.general
     hospital.local_log.close()
 

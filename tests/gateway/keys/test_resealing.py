@@ -32,8 +32,8 @@ def can_open(harness: Harness, wallet: Wallet, record: bytes) -> bool:
     state, name = harness.solo.store.state, harness.name(record)
     epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)
     assert epoch is not None
-    releases = patient_queries.releases_of(state, name.owner, 100)
-    for digest in (epoch.seals, *(each.entry.sealed for each in releases)):
+    key_grants = patient_queries.key_grants_of(state, name.owner, 100)
+    for digest in (epoch.seals, *(each.entry.sealed for each in key_grants)):
         with contextlib.suppress(NotARecipient, Tampered):
             raw = harness.solo.attachments.read(digest)
             open_category_key(raw, name, harness.hospitals.genesis.chain_id, wallet.keyring())

@@ -84,7 +84,7 @@ async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> Non
     first, second, third = await logger.log(claims)
     assert isinstance(first, Logged)
     assert isinstance(second, Rejected)
-    assert second.code == "access.basis_not_in_force"
+    assert second.code == "access.basis_not_active"
     assert isinstance(third, Logged)
     assert len(harness.accesses()) == 2
 

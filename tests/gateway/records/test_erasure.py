@@ -69,11 +69,11 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
         await log(harness, harness.b, consent, records=[record])
         await async_until(
             lambda: bool(
-                patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 10)
+                patient_queries.key_grants_of(harness.solo.store.state, harness.anna.principal, 10)
             )
         )
         contents = ciphertexts(harness, record, other)
-        sealed = patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 10)
+        sealed = patient_queries.key_grants_of(harness.solo.store.state, harness.anna.principal, 10)
         more = [each.entry.sealed for each in sealed] + [note]
         contents |= {each: harness.solo.attachments.read(each) for each in more}
         assert len(contents) == 5

@@ -353,7 +353,7 @@ def test_forget_deletes_all_rows_of_a_patient(hospital: Hospital) -> None:
 
 READ_AS_THEY_ARE = (
     b"consent/",
-    b"consents-in-force/",
+    b"active-consents/",
     b"emergency-latest/",
     b"patient-links/",
     b"policies",

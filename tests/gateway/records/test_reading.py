@@ -157,7 +157,7 @@ async def test_missing_key_grant_error_names_the_author(
     hospital = harness.hospital("hospital-b", grant_timeout_s=0.05)
     with pytest.raises(Unavailable) as waiting:
         await hospital.reader.open(hospital.requester(), [record])
-    assert waiting.value.code == "key.not_released"
+    assert waiting.value.code == "key.not_granted"
     assert waiting.value.cause == "waiting for hospital-a's node to grant the key"
     assert len(harness.accesses()) == 1
     hospital.local_log.close()
@@ -174,7 +174,7 @@ async def test_finds_a_granted_key_whose_attachment_arrives_late(
 
     def late(digest: bytes) -> bytes:
         nonlocal looks
-        entry = patient_queries.releases_of(harness.solo.store.state, harness.anna.principal, 1)
+        entry = patient_queries.key_grants_of(harness.solo.store.state, harness.anna.principal, 1)
         if entry and digest == entry[0].entry.sealed:
             looks += 1
             if looks < 3:
@@ -246,7 +246,7 @@ async def test_consent_revoked_before_the_commit_gives_no_plaintext(
     assert outcome.decision.why == "nothing_permits"
     results = harness.solo.store.results(height)
     assert results is not None
-    assert [each.code for each in results][1] == "access.basis_not_in_force"
+    assert [each.code for each in results][1] == "access.basis_not_active"
     assert len(harness.accesses()) == 1
 
 

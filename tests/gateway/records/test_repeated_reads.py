@@ -154,7 +154,7 @@ async def test_read_that_needs_another_key_is_logged_on_the_chain(harness: Harne
         reading = tasks.create_task(blocks_for(harness, record))
         await async_until(lambda: harness.height() > before or reading.done())
         found = patient_queries.accesses_of(harness.solo.store.state, harness.anna.principal, 9)
-        await harness.release(next(at for at, it in found if record in it.records), fresh)
+        await harness.grant_key(next(at for at, it in found if record in it.records), fresh)
     assert await blocks_for(harness, record) == 0
 
 

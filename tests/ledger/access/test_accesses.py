@@ -30,8 +30,8 @@ from tests.ledger.consent_harness import (
     erasure,
     everything,
     grant,
+    key_grant,
     logged,
-    release,
     revoke,
     rotation,
 )
@@ -50,7 +50,7 @@ from tests.ledger.harness import (
 RECORD = record_of("anna", "x-ray")
 FOR_B = consent_of("anna", "hospital-b")
 DAY_MS = 86_400_000
-NO_BASIS = Result("access.basis_not_in_force", "actions[0].basis")
+NO_BASIS = Result("access.basis_not_active", "actions[0].basis")
 
 
 @pytest.fixture
@@ -208,69 +208,73 @@ def test_only_the_author_grants_keys_for_an_access(
 ) -> None:
     at = committed(harness, RECORD)
     for other in ("gateway-b", "anna"):
-        assert harness.submit(other, release(at)) == Result("key.not_logged", "actions[0].category")
+        assert harness.submit(other, key_grant(at)) == Result(
+            "key.not_logged", "actions[0].category"
+        )
     for other in ("admin-a", "doctor-a", "auditor-a", "sensor-a", "guardian-a"):
-        assert harness.submit(other, release(at)) == Result("sender.wrong_kind", "actions[0].type")
-    assert harness.submit("gateway-a", release(at)) == OK
-    assert harness.submit("gateway-a", release(at)) == Result(
-        "key.released_already", "actions[0].access"
+        assert harness.submit(other, key_grant(at)) == Result(
+            "sender.wrong_kind", "actions[0].type"
+        )
+    assert harness.submit("gateway-a", key_grant(at)) == OK
+    assert harness.submit("gateway-a", key_grant(at)) == Result(
+        "key.granted_already", "actions[0].access"
     )
-    (found,) = queries.releases_of(harness.state, ANNA, limit=9)
+    (found,) = queries.key_grants_of(harness.state, ANNA, limit=9)
     assert (found.reader, found.epoch, found.entry.sealed) == (
         HOSPITAL_B,
         0,
         digest("sealed to reader"),
     )
-    after = queries.release_cursor(ANNA, found)
-    assert queries.releases_of(harness.state, ANNA, limit=9, after=after) == ()
+    after = queries.key_grant_cursor(ANNA, found)
+    assert queries.key_grants_of(harness.state, ANNA, limit=9, after=after) == ()
 
 
 def test_key_grant_requires_a_logged_access(harness: Harness) -> None:
     at = committed(harness, RECORD)
     made_up = at[:-1] + bytes([at[-1] ^ 1])
-    assert harness.submit("gateway-a", release(made_up)).code == "access.unknown"
+    assert harness.submit("gateway-a", key_grant(made_up)).code == "access.unknown"
     harness.submit("gateway-a", opening(ANNA, IMAGING))
-    assert harness.submit("gateway-a", release(at, IMAGING)).code == "key.not_logged"
-    assert harness.submit("gateway-a", release(at, epoch=1)) == Result(
+    assert harness.submit("gateway-a", key_grant(at, IMAGING)).code == "key.not_logged"
+    assert harness.submit("gateway-a", key_grant(at, epoch=1)) == Result(
         "key.unknown_epoch", "actions[0].epoch"
     )
 
 
 def test_patient_grants_the_key_for_self_reports(harness: Harness) -> None:
     at = committed(harness, record_of("anna", "dizzy"))
-    assert harness.submit("gateway-a", release(at)).code == "key.not_logged"
-    assert harness.submit("anna", release(at)) == OK
+    assert harness.submit("gateway-a", key_grant(at)).code == "key.not_logged"
+    assert harness.submit("anna", key_grant(at)) == OK
 
 
 def test_rejects_key_grant_after_revocation(harness: Harness) -> None:
     at = committed(harness, RECORD)
     harness.submit("anna", revoke(FOR_B))
-    assert harness.submit("gateway-a", release(at)) == Result(
-        "access.basis_not_in_force", "actions[0].access"
+    assert harness.submit("gateway-a", key_grant(at)) == Result(
+        "access.basis_not_active", "actions[0].access"
     )
 
 
 def test_rejects_key_grant_to_suspended_reader(harness: Harness) -> None:
     at = committed(harness, RECORD)
     harness.suspend(HOSPITAL_B)
-    assert harness.submit("gateway-a", release(at)).code == "access.basis_not_in_force"
+    assert harness.submit("gateway-a", key_grant(at)).code == "access.basis_not_active"
 
 
 def test_grants_earlier_epochs(harness: Harness) -> None:
     """Old records stay encrypted under their original epoch."""
     assert harness.submit("gateway-a", rotation(1)) == OK
     at = committed(harness)
-    assert harness.submit("gateway-a", release(at, epoch=0, sealed="old")) == OK
-    assert harness.submit("gateway-a", release(at, epoch=1, sealed="new")) == OK
-    assert [each.epoch for each in queries.releases_of(harness.state, ANNA, limit=9)] == [0, 1]
+    assert harness.submit("gateway-a", key_grant(at, epoch=0, sealed="old")) == OK
+    assert harness.submit("gateway-a", key_grant(at, epoch=1, sealed="new")) == OK
+    assert [each.epoch for each in queries.key_grants_of(harness.state, ANNA, limit=9)] == [0, 1]
 
 
 def test_access_does_not_cover_a_records_later_category(harness: Harness) -> None:
     at = committed(harness, RECORD)
     moved = RecordAmend(RECORD, 2, IMAGING, 0, digest("moved"), digest("k"))
     assert harness.submit("gateway-a", opening(ANNA, IMAGING), moved) == OK
-    assert harness.submit("gateway-a", release(at)).code == "access.basis_not_in_force"
-    assert harness.submit("gateway-a", release(at, IMAGING)).code == "key.not_logged"
+    assert harness.submit("gateway-a", key_grant(at)).code == "access.basis_not_active"
+    assert harness.submit("gateway-a", key_grant(at, IMAGING)).code == "key.not_logged"
 
 
 def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
@@ -406,7 +410,7 @@ def test_an_app_reads_only_under_a_consent_that_names_it(harness: Harness) -> No
         read(RECORD, cited=for_hospital),
         read(category=SUMMARY, basis="emergency", cited=case_of("anna", "crash")),
     ):
-        assert harness.submit("gateway-a", claim).code == "access.basis_not_in_force"
+        assert harness.submit("gateway-a", claim).code == "access.basis_not_active"
         line = deferred(claim, EMPTY.head, harness.next_block.timestamp_ms)
         assert harness.submit("gateway-a", line).code == "access.not_deferrable"
     assert harness.submit("anna", grant(own_consent, purposes=("PATRQT",))) == OK
@@ -483,8 +487,8 @@ def test_commits_deferred_emergency_access_after_it_ends(opened_emergency: Harne
     # The access is logged, but no key can be granted for it anymore.
     at = logged(harness, glass("then", opened_ms + 1))
     assert harness.submit("gateway-a", opening(ANNA, SUMMARY)) == OK
-    assert harness.submit("gateway-a", release(at, SUMMARY)) == Result(
-        "access.basis_not_in_force", "actions[0].access"
+    assert harness.submit("gateway-a", key_grant(at, SUMMARY)) == Result(
+        "access.basis_not_active", "actions[0].access"
     )
 
 

@@ -23,8 +23,8 @@ from tests.ledger.consent_harness import (
     decision,
     everything,
     grant,
+    key_grant,
     logged,
-    release,
     request,
     revoke,
     rotation,
@@ -61,7 +61,7 @@ def test_request_grant_read_and_revoke_across_hospitals(
     assert not decision(harness, "doctor-b", RECORD).permit
     assert decision(harness, "doctor-b", RECORD).why == "nothing_permits"
     assert harness.submit("doctor-b", nothing) == Result(
-        "access.basis_not_in_force", "actions[0].basis"
+        "access.basis_not_active", "actions[0].basis"
     )
 
     assert harness.submit("doctor-b", request("please")) == OK
@@ -81,14 +81,14 @@ def test_request_grant_read_and_revoke_across_hospitals(
     ((access_id, seen),) = queries.accesses_of(harness.state, ANNA, limit=9)
     assert (seen.actor, seen.signer) == (person("doctor-b"), person("gateway-b"))
     assert access_id == logged(harness, reading)
-    assert harness.submit("gateway-a", release(access_id)) == OK
-    released = queries.releases_of(harness.state, ANNA, limit=9)
-    assert [each.entry.access for each in released] == [access_id]
+    assert harness.submit("gateway-a", key_grant(access_id)) == OK
+    granted = queries.key_grants_of(harness.state, ANNA, limit=9)
+    assert [each.entry.access for each in granted] == [access_id]
 
     assert harness.submit("anna", revoke(FOR_B)) == OK
     assert decision(harness, "doctor-b", RECORD).why == "nothing_permits"
     assert harness.submit("gateway-b", access("c", RECORD, cited=FOR_B)).code == (
-        "access.basis_not_in_force"
+        "access.basis_not_active"
     )
     later = record_of("anna", "later")
     assert harness.submit("gateway-a", put(later)) == Result(
@@ -197,7 +197,7 @@ def test_denial_wins_between_equally_specific_consents(harness: Harness) -> None
         (permit, "permit"),
     ]
     assert harness.submit("doctor-b", access("a", RECORD, cited=permit)).code == (
-        "access.basis_not_in_force"
+        "access.basis_not_active"
     )
 
 
@@ -279,7 +279,7 @@ def test_consent_validity_follows_block_time(harness: Harness) -> None:
     harness.timestamp_ms = begins_ms + 4_000
     assert not decision(harness, "doctor-b", RECORD).permit
     assert harness.submit("doctor-b", access("b", RECORD, cited=FOR_B)).code == (
-        "access.basis_not_in_force"
+        "access.basis_not_active"
     )
 
 
@@ -365,7 +365,7 @@ STANDING = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
 
 def test_consent_includes_standing_keys(harness: Harness) -> None:
     assert harness.submit("anna", grant(FOR_B, categories=[GENERAL], standing=(STANDING,))) == OK
-    (found,) = queries.releases_of(harness.state, ANNA, limit=9)
+    (found,) = queries.key_grants_of(harness.state, ANNA, limit=9)
     assert (found.category, found.author, found.epoch, found.reader) == (
         GENERAL,
         HOSPITAL_A,
@@ -375,13 +375,13 @@ def test_consent_includes_standing_keys(harness: Harness) -> None:
     assert (found.entry.access, found.entry.consent) == (None, FOR_B)
     again = consent_of("anna", "hospital-b", "again")
     assert harness.submit("anna", grant(again, standing=(STANDING,))) == Result(
-        "key.released_already", "actions[0].standing[0]"
+        "key.granted_already", "actions[0].standing[0]"
     )
 
 
 def test_clinicians_standing_key_goes_to_their_organization(harness: Harness) -> None:
     assert harness.submit("anna", grant(consent_of("anna", "doctor-b"), standing=(STANDING,))) == OK
-    (found,) = queries.releases_of(harness.state, ANNA, limit=9)
+    (found,) = queries.key_grants_of(harness.state, ANNA, limit=9)
     assert found.reader == HOSPITAL_B
 
 
@@ -414,10 +414,10 @@ def test_request_is_decided_once_with_a_matching_consent(harness: Harness) -> No
     harness.submit("ben", grant(for_ben))
     for wrong in (for_a, denial, for_ben, None):
         assert harness.submit("anna", AccessDecide(asked, "permit", wrong)) == Result(
-            "access.consent_not_fitting", "actions[0].consent"
+            "access.consent_mismatch", "actions[0].consent"
         )
     assert harness.submit("anna", AccessDecide(asked, "deny", FOR_B)).code == (
-        "access.consent_not_fitting"
+        "access.consent_mismatch"
     )
     unknown = consent_of("anna", "hospital-b", "unknown")
     assert harness.submit("anna", AccessDecide(asked, "permit", unknown)).code == "consent.unknown"

@@ -20,8 +20,8 @@ from tests.ledger.consent_harness import (
     emergency,
     everything,
     grant,
+    key_grant,
     logged,
-    release,
 )
 from tests.ledger.harness import (
     ENCRYPTION,
@@ -63,7 +63,7 @@ def test_emergency_opens_only_the_emergency_summary(harness: Harness) -> None:
     assert not decision(harness, "gateway-w", SUMMED_UP, "ETREAT").permit
     claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
     assert harness.submit("doctor-b", claim) == OK
-    assert harness.submit("gateway-a", release(logged(harness, claim), SUMMARY)) == OK
+    assert harness.submit("gateway-a", key_grant(logged(harness, claim), SUMMARY)) == OK
     ((case, entry),) = EMERGENCY.page(harness.state, ANNA, limit=9)
     assert (case, entry.organization, entry.opened_by) == (CRASH, "hospital-b", person("doctor-b"))
     assert entry.categories == (SUMMARY,)
@@ -82,8 +82,8 @@ def test_emergency_expires_automatically(harness: Harness) -> None:
     assert decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
     harness.timestamp_ms = entry.ends_ms - 1_000
     assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
-    assert harness.submit("doctor-b", claim).code == "access.basis_not_in_force"
-    assert harness.submit("gateway-a", release(at, SUMMARY)).code == "access.basis_not_in_force"
+    assert harness.submit("doctor-b", claim).code == "access.basis_not_active"
+    assert harness.submit("gateway-a", key_grant(at, SUMMARY)).code == "access.basis_not_active"
 
 
 def test_emergency_overrides_a_denial(harness: Harness) -> None:
@@ -270,7 +270,7 @@ def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> No
 def test_outsider_reviews_an_ended_emergency_once(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     assert harness.submit("auditor-a", review()) == Result(
-        "emergency.in_force", "actions[0].emergency"
+        "emergency.not_ended", "actions[0].emergency"
     )
     harness.pass_time(4 * HOUR_MS)
     assert harness.bars(review(), "doctor-b", "nurse-b", "admin-b", "doctor-a", "admin-a", "anna")

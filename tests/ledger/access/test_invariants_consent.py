@@ -21,7 +21,7 @@ from tests.ledger.consent_harness import (
     decision,
     everything,
     grant,
-    release,
+    key_grant,
     revoke,
     rotation,
 )
@@ -47,7 +47,7 @@ READERS = {
 GRANTEES = ("doctor-b", "hospital-b", "doctor-a", "hospital-a")
 PURPOSES: tuple[Purpose, ...] = ("HRESCH", "TREAT")
 SENDERS = ("anna", "ben", "carol", "doctor-a", "doctor-b", "admin-a")
-POWERS: tuple[Permission, ...] = ("consent", "read")
+PERMISSIONS: tuple[Permission, ...] = ("consent", "read")
 SCOPES = st.sampled_from(((), (GENERAL,), (IMAGING,), tuple(sorted(CATEGORIES))))
 STEPS = st.integers(-3, 6)
 
@@ -101,17 +101,17 @@ class Consent:
 
 @dataclass
 class Appointment:
-    powers: tuple[Permission, ...]
+    permissions: tuple[Permission, ...]
     categories: tuple[bytes, ...]
     until_ms: int | None
     ended: bool = False
 
-    def covers(self, power: Permission, categories: tuple[bytes, ...], now: int) -> bool:
+    def covers(self, permission: Permission, categories: tuple[bytes, ...], now: int) -> bool:
         in_time = not self.ended and (self.until_ms is None or now < self.until_ms)
         whole = not self.categories or (
             bool(categories) and set(categories) <= set(self.categories)
         )
-        return in_time and power in self.powers and whole
+        return in_time and permission in self.permissions and whole
 
 
 @dataclass
@@ -130,7 +130,7 @@ class Model:
     ended_ms: dict[bytes, int] = field(default_factory=dict)
     records: dict[bytes, tuple[bytes, int]] = field(default_factory=dict)
     accesses: list[tuple[bytes, bytes, bytes | None, str]] = field(default_factory=list)
-    released: set[tuple[bytes, int]] = field(default_factory=set)
+    granted: set[tuple[bytes, int]] = field(default_factory=set)
 
 
 class Consents(RuleBasedStateMachine):
@@ -160,11 +160,11 @@ class Consents(RuleBasedStateMachine):
         self.count += 1
         return str(self.count)
 
-    def acts_for(self, sender: str, power: Permission, categories: tuple[bytes, ...]) -> bool:
+    def acts_for(self, sender: str, permission: Permission, categories: tuple[bytes, ...]) -> bool:
         if sender == "anna":
             return True
         known = self.model.appointments.get(sender)
-        return known is not None and known.covers(power, categories, self.now)
+        return known is not None and known.covers(permission, categories, self.now)
 
     def end_epochs(self, categories: tuple[bytes, ...], at_ms: int) -> None:
         for category in categories or CATEGORIES:
@@ -264,7 +264,7 @@ class Consents(RuleBasedStateMachine):
     @rule(
         sender=st.sampled_from(("anna", "carol", "doctor-a")),
         proxy=st.sampled_from(("anna", "ben", "carol")),
-        powers=st.sampled_from((("consent",), ("read",), POWERS)),
+        permissions=st.sampled_from((("consent",), ("read",), PERMISSIONS)),
         categories=SCOPES,
         length=st.none() | st.integers(1, 9),
         cosigns=st.booleans(),
@@ -273,18 +273,18 @@ class Consents(RuleBasedStateMachine):
         self,
         sender: str,
         proxy: str,
-        powers: tuple[Permission, ...],
+        permissions: tuple[Permission, ...],
         categories: tuple[bytes, ...],
         length: int | None,
         cosigns: bool,
     ) -> None:
         until_ms = None if length is None else self.now + length * BLOCK_MS
-        action = appointment(proxy, *powers, categories=categories, until_ms=until_ms)
+        action = appointment(proxy, *permissions, categories=categories, until_ms=until_ms)
         approvals = [(proxy, key(proxy))] if cosigns else []
         allowed = sender == "anna" and proxy != "anna" and cosigns
         assert self.harness.submit(sender, action, approvals=approvals).ok == allowed
         if allowed:
-            self.model.appointments[proxy] = Appointment(powers, categories, until_ms)
+            self.model.appointments[proxy] = Appointment(permissions, categories, until_ms)
 
     @rule(sender=st.sampled_from(SENDERS), proxy=st.sampled_from(("ben", "carol")))
     def dismiss(self, sender: str, proxy: str) -> None:
@@ -362,7 +362,7 @@ class Consents(RuleBasedStateMachine):
         )
         allowed = self.author_may_read(reader, category, purpose, None)
         result = self.harness.submit(reader, claim)
-        assert result.code == ("ok" if allowed else "access.basis_not_in_force")
+        assert result.code == ("ok" if allowed else "access.basis_not_active")
 
     @rule(
         data=st.data(),
@@ -385,7 +385,7 @@ class Consents(RuleBasedStateMachine):
         permit, deciding = self.expected(reader, category, purpose, made_ms, self.now)
         allowed = permit and cited in deciding
         result = self.harness.submit(reader, claim)
-        assert result.code == ("ok" if allowed else "access.basis_not_in_force")
+        assert result.code == ("ok" if allowed else "access.basis_not_active")
         if allowed:
             at = logged_id(self.harness, claim)
             self.model.accesses.append((at, category, record, reader))
@@ -406,29 +406,29 @@ class Consents(RuleBasedStateMachine):
         at = logged_id(self.harness, claim)
         self.model.accesses.append((at, category, None, reader))
         if answered:
-            self._release(at, category, self.model.epochs[category].number)
+            self._grant_key(at, category, self.model.epochs[category].number)
 
     @precondition(lambda self: self.model.accesses)
     @rule(data=st.data())
-    def release(self, data: st.DataObject) -> None:
+    def grant_key(self, data: st.DataObject) -> None:
         """Checks that a key is granted once, for a committed access whose basis is active."""
         at, category, _, _ = data.draw(st.sampled_from(self.model.accesses))
         epoch = data.draw(st.integers(0, self.model.epochs[category].number + 1))
-        self._release(at, category, epoch)
+        self._grant_key(at, category, epoch)
 
-    def _release(self, at: bytes, category: bytes, epoch: int) -> None:
-        assert not self.harness.submit("gateway-b", release(at, category, epoch)).ok
+    def _grant_key(self, at: bytes, category: bytes, epoch: int) -> None:
+        assert not self.harness.submit("gateway-b", key_grant(at, category, epoch)).ok
         rests = self.basis_still_permits(at)
-        result = self.harness.submit("gateway-a", release(at, category, epoch))
+        result = self.harness.submit("gateway-a", key_grant(at, category, epoch))
         known = epoch <= self.model.epochs[category].number
-        again = (category, epoch) in self.model.released
+        again = (category, epoch) in self.model.granted
         assert result.ok == (known and not again and rests)
         if result.ok:
-            self.model.released.add((category, epoch))
+            self.model.granted.add((category, epoch))
 
     @precondition(lambda self: self.model.accesses)
     @rule(data=st.data())
-    def revoke_and_release(self, data: st.DataObject) -> None:
+    def revoke_and_grant_key(self, data: st.DataObject) -> None:
         """Tries to grant a key after the consent was revoked."""
         at, category, _, _ = data.draw(st.sampled_from(self.model.accesses))
         entry = patient_queries.access(self.harness.state, at)
@@ -440,7 +440,7 @@ class Consents(RuleBasedStateMachine):
             cited.revoked = True
             self.end_epochs(cited.categories, now)
         number = self.model.epochs[category].number
-        assert not self.harness.submit("gateway-a", release(at, category, number)).ok
+        assert not self.harness.submit("gateway-a", key_grant(at, category, number)).ok
 
     def basis_still_permits(self, at: bytes) -> bool:
         entry = patient_queries.access(self.harness.state, at)

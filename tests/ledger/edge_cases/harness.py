@@ -42,7 +42,7 @@ from ledger.schema.consortium import (
     ProposalVote,
 )
 from ledger.schema.fields import Deferred
-from ledger.schema.record import KeyRelease
+from ledger.schema.record import KeyGrant
 from ledger.schema.recovery import KeyReseal
 from tests.ledger.governance_harness import keys_of
 from tests.ledger.harness import (
@@ -117,7 +117,7 @@ class EdgeCaseHarness(SupplyHarness):
         """The committed head of hospital A's local log."""
         self.contents: dict[bytes, bytes] = {}
         """Attachment contents by hash, for tests on real nodes."""
-        self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
+        self.inherited: tuple[KeyGrant | KeyReseal, ...] = ()
         """The key grants that the former member left unsigned."""
         self.gateways: dict[str, tuple[bytes, SigningKey]] = {}
         """The ids and keys that sign in place of the scenarios' gateways, on real nodes."""

@@ -27,7 +27,7 @@ from ledger.schema.care import (
     ErasureApprove,
     ErasureAttest,
     GoalReport,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import (
     AccessDecide,
@@ -40,7 +40,7 @@ from ledger.schema.consortium import (
     GatewayMark,
     NodeAnnounce,
     OrganizationPrefixes,
-    OrganizationRelease,
+    OrganizationRemove,
     ProposalOpen,
     ProposalRecount,
     ProposalVote,
@@ -89,8 +89,8 @@ from tests.ledger.consent_harness import (
     erasure,
     grant,
     hold,
+    key_grant,
     plan,
-    release,
     request,
     revoke,
     rotation,
@@ -150,11 +150,11 @@ from tests.ledger.harness import (
 )
 from tests.ledger.supply.harness import groups, lot, pack, quantities, reading
 from tests.ledger.supply.quality_harness import (
-    acknowledgement,
+    acknowledgment,
     closing,
     disposal,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     suspect_report,
     verification_request,
@@ -202,7 +202,7 @@ def succession(harness: EdgeCaseHarness) -> Scenario:
     claim = access("read", actor=reader, patient=patient, author=author, cited=consent)
     read_ms = yield by(reader, claim)
     harness.inherited = (
-        release(access_id(claim.access, read_ms)),
+        key_grant(access_id(claim.access, read_ms)),
         KeyReseal(person(patient), changed_ms, GENERAL, 0, digest("resealed")),
     )
     proposal = departure("closed", FORMER, "hospital-b")
@@ -541,9 +541,9 @@ def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
     return patient, access_id(claim.access, at_ms)
 
 
-def release_key(_: EdgeCaseHarness, run: str) -> Scenario:
+def grant_key(_: EdgeCaseHarness, run: str) -> Scenario:
     _, read = yield from accessed(run)
-    yield example("hospital-a-service", release(read))
+    yield example("hospital-a-service", key_grant(read))
 
 
 def introduce_reader(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -655,11 +655,11 @@ def place_hold(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", hold(patient=patient, category=GENERAL))
 
 
-def release_hold(_: EdgeCaseHarness, run: str) -> Scenario:
+def lift_hold(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
     yield by("hospital-a-admin", hold(patient=patient))
-    yield example("hospital-a-admin", HoldRelease(case_of(patient, "hold")))
+    yield example("hospital-a-admin", HoldLift(case_of(patient, "hold")))
 
 
 # Governance.
@@ -675,7 +675,7 @@ def propose_departure(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def propose_successor(_: EdgeCaseHarness, run: str) -> Scenario:
-    subject = OrganizationRelease(LEAVING, "hospital-b", "its first key", (KeyRange(1, 1),))
+    subject = OrganizationRemove(LEAVING, "hospital-b", "its first key", (KeyRange(1, 1),))
     yield example("hospital-a-admin", ProposalOpen(person(f"departure {run}"), subject))
 
 
@@ -710,7 +710,7 @@ def accept_handover(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
 
 
-def release_inherited_key(harness: EdgeCaseHarness, _: str) -> Scenario:
+def grant_inherited_key(harness: EdgeCaseHarness, _: str) -> Scenario:
     yield example("hospital-b-service", KeyInherited(FORMER, harness.inherited[0]))
 
 
@@ -967,7 +967,7 @@ def recalled(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, str]:
 
 def acknowledge_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     name = yield from recalled(harness, run)
-    yield example("hospital-a-nurse", acknowledgement(3, 2, 1, 1, name))
+    yield example("hospital-a-nurse", acknowledgment(3, 2, 1, 1, name))
 
 
 def close_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
@@ -981,11 +981,11 @@ def place_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("manufacturer-admin", replace(quarantine(item), note=digest("why")))
 
 
-def release_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
+def lift_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
     yield by("manufacturer-admin", quarantine(item))
-    yield example("manufacturer-admin", quarantine_release(item, "manufacturer"))
+    yield example("manufacturer-admin", quarantine_lift(item, "manufacturer"))
 
 
 def dispose_excursion(harness: EdgeCaseHarness, run: str) -> Scenario:
@@ -1060,7 +1060,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     decide_request,
     log_access_to_records,
     log_access_to_a_category,
-    release_key,
+    grant_key,
     introduce_reader,
     dispute_access,
     resolve_dispute,
@@ -1076,13 +1076,13 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     approve_erasure,
     attest_erasure,
     place_hold,
-    release_hold,
+    lift_hold,
     propose_newcomer,
     propose_departure,
     propose_successor,
     propose_restore,
     offer_handover,
-    release_inherited_key,
+    grant_inherited_key,
     reseal_inherited_key,
     propose_parameters,
     propose_rules,
@@ -1114,7 +1114,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     acknowledge_recall,
     close_recall,
     place_quarantine,
-    release_quarantine,
+    lift_quarantine,
     dispose_excursion,
     report_suspect,
     request_verification,

@@ -16,10 +16,10 @@ from ledger.schema.care import (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import AccessDispute, AccessResolve
-from ledger.schema.consortium import OrganizationRelease, ProposalOpen
+from ledger.schema.consortium import OrganizationRemove, ProposalOpen
 from ledger.schema.goods import EventContent, ProductShare
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.identity_change import (
@@ -40,8 +40,8 @@ from tests.ledger.consent_harness import (
     erasure,
     grant,
     hold,
+    key_grant,
     logged,
-    release,
     revoke,
 )
 from tests.ledger.governance_harness import (
@@ -76,7 +76,7 @@ from tests.ledger.supply.quality_harness import (
     closing,
     pending_verifications,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     sold_to,
     verification_request,
@@ -168,7 +168,7 @@ def test_former_members_id_cannot_be_readmitted() -> None:
 
 def test_validator_cannot_be_removed_from_the_consortium() -> None:
     assert Harness().submit("admin-b", departure("p", "hospital-a")) == Result(
-        "organization.has_seat", "actions[0].subject.organization"
+        "organization.is_validator", "actions[0].subject.organization"
     )
 
 
@@ -219,7 +219,7 @@ def test_removal_needs_a_successor_or_a_readable_loss(
     successor: str | None, loss: str, lost_keys: tuple[KeyRange, ...], code: str
 ) -> None:
     proposal = ProposalOpen(
-        person("p"), OrganizationRelease("regulator", successor, loss, lost_keys)
+        person("p"), OrganizationRemove("regulator", successor, loss, lost_keys)
     )
     with pytest.raises(InvalidMessage) as rejection:
         Harness().prepared("admin-b", proposal)
@@ -305,16 +305,16 @@ def test_only_the_last_successor_grants_keys_for_logged_accesses(
     assert not decision(harness, "doctor-b", X_RAY).permit, "a successor is not the author"
     assert harness.submit("anna", grant(CONSENT)) == OK
     assert harness.submit("doctor-b", read) == OK
-    given = KeyInherited("hospital-a", release(logged(harness, read)))
+    given = KeyInherited("hospital-a", key_grant(logged(harness, read)))
     assert harness.bars(given, "anna")
     assert harness.submit("clinic-c service", given).code == "successor.other"
-    unlogged = KeyInherited("hospital-a", release(logged(harness, access("other", X_RAY))))
+    unlogged = KeyInherited("hospital-a", key_grant(logged(harness, access("other", X_RAY))))
     assert harness.submit("gateway-b", unlogged) == Result(
         "access.unknown", "actions[0].action.access"
     )
     assert harness.submit("gateway-b", given) == OK
     leave(harness, "hospital-b", "clinic-c")
-    assert harness.submit("clinic-c service", given).code == "access.basis_not_in_force"
+    assert harness.submit("clinic-c service", given).code == "access.basis_not_active"
 
 
 def test_patients_stay_active_but_cannot_permit_a_former_member(cared_for: Harness) -> None:
@@ -345,7 +345,7 @@ def test_erasures_and_holds_pass_to_successor_or_treating_members(
     for listing in (task_queries.erasures_open, task_queries.holds_open):
         assert [each for each in others if listing(harness.state, each, 9)] == controllers
     assert may_know_of(harness.state, person("auditor-c"), ANNA, harness.timestamp_ms)
-    for action in (HoldRelease(hold().hold), ErasureApprove(asked.erasure)):
+    for action in (HoldLift(hold().hold), ErasureApprove(asked.erasure)):
         assert not harness.submit("admin-b" if successor else "admin-w", action).ok
         assert harness.submit("auditor-c", action) == OK
     assert task_queries.erasures_open(harness.state, "clinic-c", 9) == ()
@@ -456,7 +456,7 @@ def test_successor_is_responsible_for_a_manufacturers_products(sold: SupplyHarne
     for action in (
         verification_response("genuine"),
         closing(lift=True),
-        quarantine_release(pack("1"), "manufacturer"),
+        quarantine_lift(pack("1"), "manufacturer"),
         recall(lot(), name="again"),
     ):
         assert not sold.submit("wholesaler-admin", action).ok
@@ -477,5 +477,5 @@ def test_former_regulators_hold_passes_to_the_patients_hospital() -> None:
     harness.register("anna")
     assert harness.submit("admin-r", hold()) == OK
     leave(harness, "regulator")
-    assert harness.submit("admin-b", HoldRelease(hold().hold)).code == "hold.not_permitted"
-    assert harness.submit("admin-a", HoldRelease(hold().hold)) == OK
+    assert harness.submit("admin-b", HoldLift(hold().hold)).code == "hold.not_permitted"
+    assert harness.submit("admin-a", HoldLift(hold().hold)) == OK

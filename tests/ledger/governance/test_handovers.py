@@ -7,7 +7,7 @@ from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.governance import queries as governance_queries
 from ledger.identity.rekeying import INTERVAL_MS_MIN
-from ledger.schema.consortium import OrganizationRelease, ProposalOpen
+from ledger.schema.consortium import OrganizationRemove, ProposalOpen
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.policies import voting_rules
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyRange
@@ -48,9 +48,9 @@ def offer(*numbers: int) -> HandoverOffer:
     return HandoverOffer(person("p"), tuple(numbered(each).hash for each in numbers), SEALED)
 
 
-def release(*lost: tuple[int, int]) -> ProposalOpen:
+def removal(*lost: tuple[int, int]) -> ProposalOpen:
     ranges = tuple(KeyRange(*each) for each in lost)
-    return ProposalOpen(person("p"), OrganizationRelease(A, B, "some" if lost else "", ranges))
+    return ProposalOpen(person("p"), OrganizationRemove(A, B, "some" if lost else "", ranges))
 
 
 def status(harness: Harness) -> str:
@@ -60,7 +60,7 @@ def status(harness: Harness) -> str:
 
 
 def test_keys_are_handed_over_only_after_the_vote(harness: Harness) -> None:
-    assert decide(harness, release(), STAYING[:-1]) == OK
+    assert decide(harness, removal(), STAYING[:-1]) == OK
     assert harness.submit("gateway-a", offer(1)).code == "handover.not_approved"
     assert harness.submit("gateway-b", ACCEPT).code == "handover.not_approved"
     assert harness.submit(STAYING[-1], vote("p")) == OK
@@ -78,7 +78,7 @@ def test_keys_are_handed_over_only_after_the_vote(harness: Harness) -> None:
 
 
 def test_declined_removal_accepts_no_keys(harness: Harness) -> None:
-    assert harness.submit("admin-r", release(), vote("p", "against")) == OK
+    assert harness.submit("admin-r", removal(), vote("p", "against")) == OK
     assert harness.submit("gateway-a", offer(1)).code == "handover.not_approved"
 
 
@@ -103,7 +103,7 @@ def test_handover_needs_every_key_that_is_not_declared_lost(
     harness: Harness, lost: tuple[tuple[int, int], ...], offered: tuple[int, ...], is_complete: bool
 ) -> None:
     rekey(harness, 2, 3)
-    assert decide(harness, release(*lost), STAYING) == OK
+    assert decide(harness, removal(*lost), STAYING) == OK
     before, result = dict(harness.state.entries), harness.submit("gateway-a", offer(*offered))
     assert result == (OK if is_complete else Result("handover.incomplete", "actions[0].keys"))
     assert (harness.state.entries != before) == is_complete
@@ -112,20 +112,20 @@ def test_handover_needs_every_key_that_is_not_declared_lost(
 @pytest.mark.parametrize("lost", [(0, 1), (2, 1), (1, 3)], ids=str)
 def test_only_existing_keys_can_be_declared_lost(harness: Harness, lost: tuple[int, int]) -> None:
     rekey(harness, 2)
-    assert harness.submit("admin-b", release(lost)) == Result(
+    assert harness.submit("admin-b", removal(lost)) == Result(
         "handover.unknown_key", "actions[0].subject.lost_keys[0]"
     )
 
 
 def test_member_with_more_keys_than_a_wallet_stores_can_leave(harness: Harness) -> None:
     rekey(harness, *range(2, 201))
-    assert decide(harness, release((2, 137)), STAYING) == OK
+    assert decide(harness, removal((2, 137)), STAYING) == OK
     assert harness.submit("gateway-a", offer(1, *range(138, 201))) == OK
     assert harness.submit("gateway-b", ACCEPT) == OK
 
 
 def test_new_key_after_the_offer_needs_a_new_offer(harness: Harness) -> None:
-    assert decide(harness, release(), STAYING) == OK
+    assert decide(harness, removal(), STAYING) == OK
     assert harness.submit("gateway-a", offer(1)) == OK
     rekey(harness, 2)
     assert harness.submit("gateway-b", ACCEPT).code == "handover.incomplete"
@@ -134,7 +134,7 @@ def test_new_key_after_the_offer_needs_a_new_offer(harness: Harness) -> None:
 
 
 def test_successor_that_was_suspended_or_left_after_the_vote_gets_no_keys(harness: Harness) -> None:
-    assert decide(harness, release(), STAYING) == OK
+    assert decide(harness, removal(), STAYING) == OK
     agree(harness, suspension("out", B), B)
     assert harness.submit("gateway-a", offer(1)).code == "successor.suspended"
     agree(harness, reinstatement("back", B), B)
@@ -146,7 +146,7 @@ def test_successor_that_was_suspended_or_left_after_the_vote_gets_no_keys(harnes
 @pytest.mark.parametrize("expired", [False, True])
 def test_removal_with_a_loss_passes_if_no_handover_arrives(harness: Harness, expired: bool) -> None:
     period_ms = voting_rules(decoded(harness.state)).proposal_ms
-    assert decide(harness, release(), STAYING[:-1]) == OK
+    assert decide(harness, removal(), STAYING[:-1]) == OK
     harness.pass_time(period_ms - 10_000)
     assert harness.submit(STAYING[-1], vote("p")) == OK
     harness.pass_time(period_ms - 10_000)
@@ -162,7 +162,7 @@ def test_removal_with_a_loss_passes_if_no_handover_arrives(harness: Harness, exp
 
 def test_handover_cannot_leave_one_member_that_can_never_pass_a_vote(harness: Harness) -> None:
     leave(harness, "regulator")
-    assert decide(harness, release(), ("admin-b", "admin-w")) == OK
+    assert decide(harness, removal(), ("admin-b", "admin-w")) == OK
     assert harness.submit("gateway-a", offer(1)) == OK
     agree(harness, suspension("out", "wholesaler"), "wholesaler")
     assert harness.submit("gateway-b", ACCEPT).code == "proposal.too_few_voters"

@@ -28,9 +28,9 @@ from tests.ledger.consent_harness import (
     emergency,
     erasure,
     grant,
+    key_grant,
     logged,
     plan,
-    release,
     request,
     revoke,
     rotation,
@@ -359,9 +359,9 @@ def test_suspension_blocks_key_grants_until_lifted(harness: Harness) -> None:
     harness.submit("doctor-b", claim)
     at = logged(harness, claim)
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
-    assert harness.submit("gateway-a", release(at)).code == "access.basis_not_in_force"
+    assert harness.submit("gateway-a", key_grant(at)).code == "access.basis_not_active"
     decide(harness, reinstatement("in", "hospital-b"), OTHERS_THAN_B)
-    assert harness.submit("gateway-a", release(at)) == OK
+    assert harness.submit("gateway-a", key_grant(at)) == OK
 
 
 def test_suspension_records_its_time_and_affects_no_one_else(harness: Harness) -> None:

@@ -25,7 +25,7 @@ from ledger.schema.identity_change import (
     IdentityCancel,
     IdentityComplete,
 )
-from tests.ledger.consent_harness import HOSPITAL_B, access, consent_of, grant, logged, release
+from tests.ledger.consent_harness import HOSPITAL_B, access, consent_of, grant, key_grant, logged
 from tests.ledger.governance_harness import (
     agree,
     announcing,
@@ -291,7 +291,7 @@ def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harne
     def grant_key(reader: str) -> str:
         read = access(f"{harness.height}", actor=reader, author=HOSPITAL_B, cited=consent)
         assert harness.submit(reader, read) == OK
-        return harness.submit("gateway-b", release(logged(harness, read), sealed=reader)).code
+        return harness.submit("gateway-b", key_grant(logged(harness, read), sealed=reader)).code
 
     consent = consent_of("anna", A)
     harness.register("anna", "gateway-b")
@@ -299,7 +299,7 @@ def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harne
     assert harness.submit("admin-a", OrganizationRekey(THIEFS_KEY, 0)) == OK
     assert grant_key("doctor-a") == "ok"
     restore(harness)
-    assert (grant_key(SERVICE), grant_key(SERVICE)) == ("ok", "key.released_already")
+    assert (grant_key(SERVICE), grant_key(SERVICE)) == ("ok", "key.granted_already")
 
 
 def test_successor_does_not_complete_a_suspended_members_key_recoveries(harness: Harness) -> None:

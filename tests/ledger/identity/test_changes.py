@@ -284,7 +284,7 @@ def test_outside_officer_overrules_a_thiefs_objection(change: Change) -> None:
     assert change.send(IdentityOverrule, "auditor-b") == "identity.not_objected"
     assert change.send(IdentityCancel, "anna") == "ok"
     assert change.finish() == "identity.not_pending"
-    assert change.send(IdentityOverrule, "auditor-a") == "identity.not_judge"
+    assert change.send(IdentityOverrule, "auditor-a") == "identity.not_independent"
     assert change.send(IdentityOverrule, "auditor-b") == "ok"
     assert change.send(IdentityCancel, "anna") == "identity.overruled"
     assert change.send(IdentityComplete, "gateway-a") == "identity.not_due"

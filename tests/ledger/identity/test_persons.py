@@ -232,7 +232,7 @@ def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None
     assert harness.submit("gateway-b", opening(carl)).ok
     assert harness.approved("doctor-a", merger("carl", "anna"), "anna").ok
     claim = access("read", actor="anna", patient="carl", author=HOSPITAL_B, basis="proxy")
-    assert harness.submit("anna", claim).code == "access.basis_not_in_force"
+    assert harness.submit("anna", claim).code == "access.basis_not_active"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("anna", claim).ok
 
@@ -246,7 +246,7 @@ def test_id_merged_late_in_the_wait_of_first_keys_has_its_own_wait(harness: Harn
     assert harness.approved("doctor-a", merger("carl", "dora"), "dora").ok
     assert harness.submit("gateway-a", IdentityComplete(keys.change)).ok
     claim = access("read", actor="dora", patient="carl", author=HOSPITAL_B, basis="proxy")
-    assert harness.submit("dora", claim).code == "access.basis_not_in_force"
+    assert harness.submit("dora", claim).code == "access.basis_not_active"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("dora", claim).ok
 
@@ -329,7 +329,7 @@ def test_denials_follow_moved_records_and_permissions_do_not(harness: Harness) -
     assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     assert harness.submit("gateway-a", move).code == OK
     claim = access("read", NEW, actor="nurse-a", patient="bert", basis="author")
-    assert harness.submit("nurse-a", claim).code == "access.basis_not_in_force"
+    assert harness.submit("nurse-a", claim).code == "access.basis_not_active"
     assert may_read(harness, "bert") == "nothing_permits"
 
 

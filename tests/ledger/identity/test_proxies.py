@@ -49,7 +49,7 @@ def test_new_proxy_grants_and_reads_until_revoked(harness: Harness) -> None:
     )
     assert not decision(harness, "carol", RECORD).permit
     assert harness.submit("carol", access("b", RECORD, actor="carol", basis="proxy")).code == (
-        "access.basis_not_in_force"
+        "access.basis_not_active"
     )
     ((proxy, gone),) = APPOINTMENT.page(harness.state, ANNA, limit=9)
     assert (proxy, gone.revoked_ms) == (person("carol"), harness.timestamp_ms - 2_000)

@@ -23,8 +23,8 @@ from tests.ledger.consent_harness import (
     consent_of,
     erasure,
     grant,
+    key_grant,
     logged,
-    release,
 )
 from tests.ledger.harness import (
     GENERAL,
@@ -247,7 +247,7 @@ def test_epoch_is_resealed_once_per_key_and_all_seals_are_erased(harness: Harnes
         assert harness.submit("gateway-b", reseal).code == "key.unknown_epoch"
         assert harness.submit("sensor-a", reseal).code == "sender.wrong_kind"
         assert harness.submit("gateway-a", reseal).ok
-        assert harness.submit("gateway-a", reseal).code == "key.released_already"
+        assert harness.submit("gateway-a", reseal).code == "key.granted_already"
     assert harness.submit("anna", erasure()).ok
     assert harness.submit("admin-a", ErasureApprove(erasure().erasure)).ok
     assert all(patient_queries.is_erased(harness.state, digest(it)) for it in ("first", "second"))
@@ -261,10 +261,10 @@ def test_proxys_new_key_ends_the_epochs_of_all_their_patients(harness: Harness) 
         assert harness.submit(patient, appointed, approvals=[("carol", key("carol"))]).ok
         read = access("read", actor="carol", patient=patient, basis="proxy")
         assert harness.submit("carol", read).ok
-        released = release(logged(harness, read))
-        assert harness.submit("gateway-a", released).ok
-    assert harness.submit("gateway-a", released).code == "key.released_already"
+        granted = key_grant(logged(harness, read))
+        assert harness.submit("gateway-a", granted).ok
+    assert harness.submit("gateway-a", granted).code == "key.granted_already"
     assert not epoch_ended(harness, patients[1])
     assert harness.submit("carol", KeyRotate(person("carol"), None, NEXT, 0)).ok
     assert all(epoch_ended(harness, each) for each in patients)
-    assert harness.submit("gateway-a", released).ok
+    assert harness.submit("gateway-a", granted).ok

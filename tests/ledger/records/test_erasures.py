@@ -17,7 +17,7 @@ from ledger.schema.care import (
     ErasureApprove,
     ErasureAttest,
     ErasureRequest,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import AccessDispute
 from ledger.schema.fields import StandingKey
@@ -49,9 +49,9 @@ from tests.ledger.consent_harness import (
     everything,
     grant,
     hold,
+    key_grant,
     logged,
     plan,
-    release,
     request,
     rotation,
 )
@@ -101,7 +101,7 @@ def test_erasure_is_blocked_by_a_hold_then_completed_and_attested(
 ) -> None:
     assert harness.submit("admin-r", hold()) == OK
     assert harness.submit("anna", erasure()) == Result("erasure.on_hold", "actions[0].erasure")
-    assert harness.submit("admin-r", HoldRelease(case_of("anna", "hold"))) == OK
+    assert harness.submit("admin-r", HoldLift(case_of("anna", "hold"))) == OK
     assert harness.submit("anna", erasure()) == OK
     assert harness.submit("gateway-a", ATTESTATION) == Result(
         "erasure.not_erased", "actions[0].erasure"
@@ -141,7 +141,7 @@ def test_rejects_actions_on_an_erased_patient(harness: Harness) -> None:
         ("gateway-a", RecordRetract(RECORD, 3)),
         ("gateway-b", CategoryOpen(ANNA, GENERAL, digest("other seals"))),
         ("gateway-a", rotation(1)),
-        ("gateway-a", release(at)),
+        ("gateway-a", key_grant(at)),
         ("anna", grant(other)),
         ("anna", grant(other, standing=(standing,))),
         ("doctor-b", access("again", RECORD, cited=FOR_B)),
@@ -232,7 +232,7 @@ def test_erases_key_grants_and_earlier_seals(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
     harness.submit("doctor-b", claim)
-    harness.submit("gateway-a", release(logged(harness, claim)))
+    harness.submit("gateway-a", key_grant(logged(harness, claim)))
     harness.submit("gateway-a", rotation(1), rotation(2))
     erase(harness, category=GENERAL)
     expected = ("seals of epoch 1", "seals of epoch 2", "seals anna", "sealed to reader")
@@ -246,7 +246,7 @@ def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> N
     assert harness.submit("admin-a", APPROVAL) == OK
     entry = queries.erasure(harness.state, CASE)
     assert entry is not None
-    assert (entry.status, entry.hashes) == ("burying", STEP_HASHES_MAX)
+    assert (entry.status, entry.hashes) == ("erasing", STEP_HASHES_MAX)
     assert (
         harness.submit("gateway-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
     )
@@ -377,10 +377,10 @@ def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
         "a later hold also blocks it"
     )
     for name in ("hold", "second"):
-        assert harness.submit("admin-r", HoldRelease(case_of("anna", name))) == OK
+        assert harness.submit("admin-r", HoldLift(case_of("anna", name))) == OK
     assert harness.submit("admin-a", APPROVAL) == OK
     listed = dict(HOLD.page(harness.state, ANNA, limit=9))
-    assert [entry.released_by for entry in listed.values()] == [person("admin-r")] * 2
+    assert [entry.lifted_by for entry in listed.values()] == [person("admin-r")] * 2
 
 
 @pytest.mark.parametrize("later_versions", [1, 2, VERSIONS_CHECKED_MAX])
@@ -400,22 +400,22 @@ def test_legal_hold_covers_a_record_that_left_its_category(
     attempt = ("admin-a", APPROVAL) if is_requested_first else ("anna", erasure(record=SCAN))
     assert harness.submit(*attempt).code == "erasure.on_hold"
     assert harness.submit("anna", erasure("never held", record=RECORD)) == OK
-    assert harness.submit("admin-a", HoldRelease(case_of("anna", "hold"))) == OK
+    assert harness.submit("admin-a", HoldLift(case_of("anna", "hold"))) == OK
     assert harness.submit(*attempt) == OK
 
 
 def test_checks_who_places_and_lifts_legal_holds(harness: Harness) -> None:
-    release_it = HoldRelease(case_of("anna", "hold"))
-    assert harness.submit("admin-a", release_it).code == "hold.unknown"
+    lift_it = HoldLift(case_of("anna", "hold"))
+    assert harness.submit("admin-a", lift_it).code == "hold.unknown"
     assert harness.bars(hold(), "doctor-a", "gateway-a", "anna")
     assert harness.submit("admin-b", hold()) == Result("hold.not_permitted", "actions[0].hold")
     assert harness.submit("admin-a", hold("x", "nobody")).code == "patient.unknown"
     assert harness.submit("admin-r", hold()) == OK
     assert harness.submit("admin-r", hold()).code == "hold.exists"
-    assert harness.bars(release_it, "anna")
-    assert harness.submit("admin-a", release_it).code == "hold.not_permitted"
-    assert harness.submit("auditor-r", release_it) == OK
-    assert harness.submit("auditor-r", release_it).code == "hold.released_already"
+    assert harness.bars(lift_it, "anna")
+    assert harness.submit("admin-a", lift_it).code == "hold.not_permitted"
+    assert harness.submit("auditor-r", lift_it) == OK
+    assert harness.submit("auditor-r", lift_it).code == "hold.lifted_already"
 
 
 def test_legal_holds_per_patient_are_bounded(harness: Harness) -> None:

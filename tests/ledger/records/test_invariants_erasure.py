@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from ledger.access import patient_queries as queries
 from ledger.execute import execute
-from ledger.schema.care import ErasureApprove, ErasureAttest, HoldRelease
+from ledger.schema.care import ErasureApprove, ErasureAttest, HoldLift
 from ledger.schema.policies import Policies
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
 from tests.ledger.consent_harness import (
@@ -54,7 +54,7 @@ class Erasure:
 class Held:
     patient: str
     category: bytes | None
-    released: bool = False
+    lifted: bool = False
 
 
 class Erasures(RuleBasedStateMachine):
@@ -119,7 +119,7 @@ class Erasures(RuleBasedStateMachine):
 
     def held(self, patient: str, category: bytes | None) -> bool:
         return any(
-            not each.released
+            not each.lifted
             and each.patient == patient
             and (category is None or each.category in {None, category})
             for each in self.holds.values()
@@ -223,8 +223,8 @@ class Erasures(RuleBasedStateMachine):
                 self.hold("admin-r", patient, category if held == "category" else None)
                 assert self.harness.submit("admin-a", *steps).code == "erasure.on_hold"
                 lifted, placed = list(self.holds.items())[-1]
-                assert self.harness.submit("admin-r", HoldRelease(case_of(patient, lifted))).ok
-                placed.released = True
+                assert self.harness.submit("admin-r", HoldLift(case_of(patient, lifted))).ok
+                placed.lifted = True
             assert self.harness.submit("admin-a", *steps).ok
             self.erasures[name].done = True
 
@@ -257,9 +257,9 @@ class Erasures(RuleBasedStateMachine):
     def lift(self, data: st.DataObject) -> None:
         name = data.draw(st.sampled_from(sorted(self.holds)))
         held = self.holds[name]
-        action = HoldRelease(case_of(held.patient, name))
-        assert self.harness.submit("admin-r", action).ok == (not held.released)
-        held.released = True
+        action = HoldLift(case_of(held.patient, name))
+        assert self.harness.submit("admin-r", action).ok == (not held.lifted)
+        held.lifted = True
 
     @rule(patient=st.sampled_from(PATIENTS), category=st.none() | st.sampled_from(CATEGORIES))
     def grant(self, patient: str, category: bytes | None) -> None:

@@ -3,8 +3,8 @@
 from chain.types import Hash
 from ledger.schema.quality import (
     ExcursionDispose,
+    QuarantineLift,
     QuarantinePlace,
-    QuarantineRelease,
     RecallAcknowledge,
     RecallClose,
     RecallOpen,
@@ -41,7 +41,7 @@ def recall(
     return RecallOpen(person(name), tuple(sorted(scope)), outcomes, recall_class, note)
 
 
-def acknowledgement(
+def acknowledgment(
     held: int = 0, dispensed: int = 0, resolved: int = 0, notified: int = 0, name: str = "recall"
 ) -> RecallAcknowledge:
     return RecallAcknowledge(person(name), pieces(held), pieces(dispensed), resolved, notified)
@@ -59,8 +59,8 @@ def quarantine(subject: str, reason: QuarantineReason = "damage") -> QuarantineP
     return QuarantinePlace(subject, reason, None)
 
 
-def quarantine_release(subject: str, organization: str) -> QuarantineRelease:
-    return QuarantineRelease(subject, organization)
+def quarantine_lift(subject: str, organization: str) -> QuarantineLift:
+    return QuarantineLift(subject, organization)
 
 
 def suspect_report(

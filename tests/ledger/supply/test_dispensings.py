@@ -28,7 +28,7 @@ from tests.ledger.supply.quality_harness import (
     PALLET,
     PRODUCT,
     RECALL,
-    acknowledgement,
+    acknowledgment,
     pieces,
     recall,
     sold_to,
@@ -91,7 +91,7 @@ def test_distribution_counts_each_recalled_pack_once(chain: SupplyHarness) -> No
     sold_to(chain, "hospital", extra)
     chain.submit("manufacturer-admin", recall(PRODUCT, lot()))
     assert shares() == {"unanswered": 2, "dispensed": 5}
-    assert chain.submit("pharmacy-admin", acknowledgement()).ok
+    assert chain.submit("pharmacy-admin", acknowledgment()).ok
     assert shares() == {"unanswered": 1, "held": 1, "dispensed": 5}
     assert chain.ship("pharmacy", "manufacturer", PACKS[3], disposition="returned").ok
     assert shares() == {"unanswered": 1, "in_transit": 1, "dispensed": 5}
@@ -296,7 +296,7 @@ def test_progress_lists_members_involved_or_acknowledging(
     given(chain)
     assert chain.ship("pharmacy", "wholesaler", PACKS[3]).ok
     chain.submit("manufacturer-admin", recall(lot()))
-    chain.submit("rival-nurse", acknowledgement())
+    chain.submit("rival-nurse", acknowledgment())
     progress, _, _ = progress_of(chain.state, RECALL)
     assert [(each.organization, each.held) for each in progress] == [
         ("hospital", ()),
@@ -304,7 +304,7 @@ def test_progress_lists_members_involved_or_acknowledging(
         ("rival", ()),
         ("wholesaler", pieces(1)),
     ]
-    assert [each.organization for each in progress if each.acknowledgement is not None] == ["rival"]
+    assert [each.organization for each in progress if each.acknowledgment is not None] == ["rival"]
     assert progress_of(chain.state, bytes(16)) == ((), False, ())
 
 

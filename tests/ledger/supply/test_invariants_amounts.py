@@ -17,7 +17,7 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.queries import items
 from ledger.supply.tallies import Tally
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot
-from tests.ledger.supply.quality_harness import quarantine_release
+from tests.ledger.supply.quality_harness import quarantine_lift
 from tests.support import campaign
 
 LOTS = (lot("L1"), lot("L2"))
@@ -129,7 +129,7 @@ class Amounts(RuleBasedStateMachine):
     def release(self, who: str, lots: list[str]) -> None:
         """Lifts the quarantines that an event placed on the member's whole stock of `lots`."""
         for each in lots:
-            assert self.chain.submit(f"{who}-admin", quarantine_release(each, who)).ok
+            assert self.chain.submit(f"{who}-admin", quarantine_lift(each, who)).ok
             self.held[who][each] = 0
 
     @rule(who=WHO, pot=AMOUNTS, against=st.booleans())

@@ -23,12 +23,12 @@ from tests.ledger.supply.harness import (
     reading,
 )
 from tests.ledger.supply.quality_harness import (
-    acknowledgement,
+    acknowledgment,
     closing,
     disposal,
     pieces,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     suspect_report,
     verification_request,
@@ -305,7 +305,7 @@ class Quality(RuleBasedStateMachine):
     def acknowledge(self, data: st.DataObject, who: str, held: int) -> None:
         name = data.draw(st.sampled_from(sorted(self.recalls)))
         allowed = name not in self.closed
-        result = self.chain.submit(f"{who}-nurse", acknowledgement(held, name=name))
+        result = self.chain.submit(f"{who}-nurse", acknowledgment(held, name=name))
         assert result.ok == allowed
         if allowed:
             self.statement[name, who] = held
@@ -339,7 +339,7 @@ class Quality(RuleBasedStateMachine):
             lifted = (rights & model.bits) - set(model.placed.values())
         if who in {"regulator", self.custodian(name)}:
             lifted |= {"adverse"} & model.bits
-        result = self.chain.submit(f"{who}-nurse", quarantine_release(name, who))
+        result = self.chain.submit(f"{who}-nurse", quarantine_lift(name, who))
         assert result.ok == (placed is not None or bool(lifted)), result
         model.bits -= lifted
 
@@ -357,7 +357,7 @@ class Quality(RuleBasedStateMachine):
             if allowed:
                 placed[who] = who
         else:
-            result = self.chain.submit(f"{who}-admin", quarantine_release(item_class, who))
+            result = self.chain.submit(f"{who}-admin", quarantine_lift(item_class, who))
             assert result.ok == (who in placed)
             placed.pop(who, None)
 
@@ -524,7 +524,7 @@ class Quality(RuleBasedStateMachine):
             for reported in progress:
                 held, given = expected.get(reported.organization, (0, 0))
                 assert (reported.held, reported.dispensed) == (pieces(held), pieces(given))
-                stored = reported.acknowledgement
+                stored = reported.acknowledgment
                 assert (None if stored is None else stored.held) == statement.get(
                     reported.organization
                 )

@@ -111,7 +111,7 @@ async def test_patients_of_a_suspended_hospital_still_consent_but_keys_wait_for_
     assert (denied.status, denied.reason) == (403, "access.denied.nothing_permits")
     await permitted()
     waiting = await gateways.get(A, path, "doctor-a")
-    assert (waiting.status, waiting.reason) == (503, "key.not_released")
+    assert (waiting.status, waiting.reason) == (503, "key.not_granted")
     assert await gateways.key_grants(pseudonym) == []
     await gateways.decide(OrganizationReinstate(B))
     assert (await gateways.get(A, path, "doctor-a")).status == 200

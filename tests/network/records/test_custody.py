@@ -19,7 +19,7 @@ from client.writing import organization_recipient
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.record import EPOCH, RELEASE
+from ledger.schema.record import EPOCH, KEY_GRANT
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 from tests.support.randomness import random_bytes
 from tests.support.waiting import async_until
@@ -118,12 +118,12 @@ async def test_a_key_is_granted_after_a_logged_access_and_rotated_after_revocati
     case = Case(network)
     record = await case.register()
     consent = await case.grant()
-    state_key = RELEASE.key(*_key(case.name(0)), organization_owner(B))
-    assert await case.entry(B, state_key, RELEASE) is None
+    state_key = KEY_GRANT.key(*_key(case.name(0)), organization_owner(B))
+    assert await case.entry(B, state_key, KEY_GRANT) is None
     access = await case.log(consent, record)
-    released = await case.wait_for_entry(B, state_key, RELEASE)
-    assert released.access == access
-    old = await case.opened(B, released.sealed, 0)
+    granted = await case.wait_for_entry(B, state_key, KEY_GRANT)
+    assert granted.access == access
+    old = await case.opened(B, granted.sealed, 0)
     builder = case.builder(case.patient)
     builder.add(ConsentRevoke(consent))
     await case.commit(B, builder)
@@ -141,7 +141,7 @@ async def test_a_key_is_granted_after_a_logged_access_and_rotated_after_revocati
         with pytest.raises(Tampered):
             reference_of(case.attachments[-1], content_id_of(key, chain_id, later, 1), key)
     assert (
-        await case.entry(B, RELEASE.key(*_key(case.name(1)), organization_owner(B)), RELEASE)
+        await case.entry(B, KEY_GRANT.key(*_key(case.name(1)), organization_owner(B)), KEY_GRANT)
         is None
     )
     assert fresh.secret not in stored_bytes(network.path / B)
@@ -153,8 +153,8 @@ async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
     case = Case(network)
     record = await case.register()
     await case.log(await case.grant(), record)
-    released = RELEASE.key(*_key(case.name(0)), organization_owner(B))
-    entry = await case.wait_for_entry(A, released, RELEASE)
+    granted = KEY_GRANT.key(*_key(case.name(0)), organization_owner(B))
+    entry = await case.wait_for_entry(A, granted, KEY_GRANT)
     async with network.api(A) as api:
         case.attachments.append(await api.attachment(entry.sealed))
     await network.wait_for_agreement()
@@ -181,7 +181,7 @@ async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
         assert gone.value.status == HTTPStatus.NOT_FOUND
     gateway = (await network.get(A))["gateway"]
     assert gateway["deferred"] == {"waiting": 0, "problem": None}
-    assert {"release", "rotation", "erasure"} <= set(gateway["consumers"])
+    assert {"grants", "rotation", "erasure"} <= set(gateway["consumers"])
 
 
 def stored_bytes(directory: Path) -> bytes:

@@ -220,7 +220,7 @@ async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
         last = (await gateways.accesses(standing.pseudonym, B))[-1]
         assert last.entry.records == (standing.record,)
         rejected = await gateways.get(B, ordinary.path, "doctor-b")
-        assert (rejected.status, rejected.reason) == (503, "key.not_released")
+        assert (rejected.status, rejected.reason) == (503, "key.not_granted")
         assert rejected.issue["details"]["text"] == "waiting for hospital-a's node to grant the key"
         assert rejected.headers["Retry-After"]
     finally:

@@ -20,7 +20,7 @@ from ledger.schema.care import (
     CarePlanRespond,
     EmergencyClose,
     EmergencyReview,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import AccessedContent
 from ledger.schema.record import EPOCH
@@ -158,13 +158,15 @@ async def test_consent_allows_reading_and_revocation_ends_it(
         (AccessedContent(each, general.author),) for each in both
     }
     await network.wait_for_agreement()
-    releases = await gateways.key_grants(liz.pseudonym)
-    assert sorted((it.entry.access, it.reader) for it in releases) == [
+    key_grants = await gateways.key_grants(liz.pseudonym)
+    assert sorted((it.entry.access, it.reader) for it in key_grants) == [
         (each, organization_owner(B)) for each in sorted(logged)
     ]
-    for release in releases:
+    for key_grant in key_grants:
         # Hospital B had no key before, so the read needed this grant, which needed the log entry.
-        assert before_ms < logged_ms(release.entry.access) < release.entry.released_ms <= after_ms
+        assert (
+            before_ms < logged_ms(key_grant.entry.access) < key_grant.entry.granted_ms <= after_ms
+        )
 
     await gateways.revoke(liz.pseudonym, consent)
     again = await gateways.get(B, everything, "doctor-b")
@@ -241,8 +243,11 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     logged = [each for each in await gateways.accesses(pseudonym, B) if each.entry.cited]
     assert {(each.entry.basis, each.entry.cited) for each in logged} == {("emergency", emergency)}
     await network.wait_for_agreement()
-    (release,) = await gateways.key_grants(pseudonym)
-    assert (release.category, release.entry.access) == (emergency_summary(pseudonym), logged[0].id)
+    (key_grant,) = await gateways.key_grants(pseudonym)
+    assert (key_grant.category, key_grant.entry.access) == (
+        emergency_summary(pseudonym),
+        logged[0].id,
+    )
 
     doctor = gateways.staff["doctor-b"]
     builder = gateways.builder(doctor)
@@ -347,7 +352,7 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     assert await gateways.rejection_code(A, builder) == "erasure.on_hold"
     assert (await gateways.get(A, everything, "doctor-a")).status == 200
     builder = gateways.builder(controller)
-    builder.add(HoldRelease(hold))
+    builder.add(HoldLift(hold))
     await gateways.commit(A, builder, f"{A}-administrator")
     erasure = await gateways.erase(pseudonym)
     for name in NODES:

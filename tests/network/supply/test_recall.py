@@ -119,7 +119,7 @@ async def test_a_recall_names_all_holders_and_blocks_dispensing(
         found = to_document(await api.lot(lot))
 
     pallet = shipments.cases_pallet * PACKS_CASE
-    places = ("organization", "receiver", "fate")
+    places = ("organization", "receiver", "outcome")
     assert {tuple(each[p] for p in places): each["pieces"] for each in found["holders"]} == {
         (MANUFACTURER, None, "in hand"): pallet,
         (MANUFACTURER, "wholesaler", "in transit"): pallet,

@@ -188,7 +188,7 @@ def attachment_cases(forge: Forger) -> list[Case]:
             "an action with an unlisted attachment",
             forge.bare(unnamed),
             400,
-            "transaction.missing_attachment",
+            "transaction.unlisted_attachment",
             "actions[0].ciphertext",
         ),
         Case(

@@ -81,7 +81,7 @@ LISTS = (
 )
 RACE_CODES = {
     "access.local_log_broken",
-    "key.released_already",
+    "key.granted_already",
     "principal.exists",
     "supply.event_exists",
 }

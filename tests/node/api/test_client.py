@@ -88,8 +88,8 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     assert [each.id async for each in api.items(endpoints.GOAL_REPORTS, plan)] == [b"r" * 16]
     (asked,) = [each async for each in api.items(endpoints.ERASURES, patient)]
     assert (asked.id, asked.attestations) == (erasure, (MemberAttestation("hospital-a", None),))
-    (release,) = [each async for each in api.items(endpoints.KEY_GRANTS, patient)]
-    assert (release.category, release.reader, release.entry.consent) == (
+    (key_grant,) = [each async for each in api.items(endpoints.KEY_GRANTS, patient)]
+    assert (key_grant.category, key_grant.reader, key_grant.entry.consent) == (
         category.category,
         reader.id,
         consent,

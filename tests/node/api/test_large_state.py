@@ -214,7 +214,7 @@ class LargeChain(SupplyHarness):
         yield f"{BUYER}-admin", RecallAcknowledge(person(recall), totals, totals, 10**12, 10**12)
         yield "regulator-admin", quality.closing(recall, lift=rng.random() < 0.5)
         yield admin, quality.quarantine(subject)
-        yield admin, quality.quarantine_release(item, SELLER)
+        yield admin, quality.quarantine_lift(item, SELLER)
         yield admin, quality.suspect_report(subject, name)
         yield admin, quality.disposal(item)
         yield f"{BUYER}-admin", quality.verification_request(item, name)

@@ -73,7 +73,7 @@ for root in ("transaction_root", "result_root", "state_root", "next_validators_h
 # Time.
 
 
-@rejected_as("block.time_not_rising")
+@rejected_as("block.time_not_increasing")
 def timestamp_equals_parent(one: LoneValidator, faulty: bool) -> Executed:
     tip_ms = one.node.engine.tip.header.timestamp_ms
     return validate(one, one.executed(one.transaction(), time_ms=tip_ms + (not faulty)).block)

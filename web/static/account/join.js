@@ -129,13 +129,15 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
     signed({ kept });
   }
 
-  const powers = listed(
-    (action.powers ?? []).map((/** @type {string} */ each) => t(`patient.proxies.powers.${each}`)),
+  const permissions = listed(
+    (action.permissions ?? []).map((/** @type {string} */ each) =>
+      t(`patient.proxies.permissions.${each}`),
+    ),
   );
   const form = { submit: t("account.join.agree"), cancel: () => cosigning(opened.code, "cancel") };
   return html`<${Page}
     title=${t("account.join.agree_title")}
-    answer=${t(`account.join.signs.${action.type}`, { ...opened, powers })}
+    answer=${t(`account.join.signs.${action.type}`, { ...opened, permissions })}
   >
     ${action.categories?.length > 0 && html`<p>${t("account.join.parts")}</p>`}
     ${action.valid_until_ms && html`<p>${t("account.join.until", { date: date(action.valid_until_ms) })}</p>`}

@@ -154,7 +154,7 @@ async function coverTheRest(session, recall) {
  */
 export function Acknowledge({ session, id, own, identified, reload }) {
   const [isSent, setSent] = useState(false);
-  const start = own?.acknowledgement ?? own ?? {};
+  const start = own?.acknowledgment ?? own ?? {};
   /** @type {Amount[]} */
   const amounts = [own, start].flatMap((each) =>
     each?.held ? [...each.held, ...each.dispensed] : [],

@@ -40,7 +40,7 @@ function answerOf(session, { recall, progress }) {
       date: date(recall.closed_ms),
     });
   const silent = progress
-    .filter((each) => !each.acknowledgement)
+    .filter((each) => !each.acknowledgment)
     .map((each) => session.nameOf(each.organization));
   return t("goods.recall.answer", { count: silent.length, who: listed(silent) });
 }
@@ -114,7 +114,7 @@ function Distribution({ shares }) {
 
 /** @param {{session: Session, progress: any[]}} props */
 function Answers({ session, progress }) {
-  const rows = progress.map(({ organization, held, dispensed, acknowledgement: said }) => [
+  const rows = progress.map(({ organization, held, dispensed, acknowledgment: said }) => [
     html`<strong>${session.nameOf(organization)}</strong>`,
     amountsText(held),
     amountsText(dispensed),
@@ -148,7 +148,7 @@ function Stock({ session, lots }) {
           return [];
         });
       for (const each of holders) {
-        const holder = each.receiver ?? (each.fate === "in hand" && each.organization);
+        const holder = each.receiver ?? (each.outcome === "in hand" && each.organization);
         if (holder !== session.wallet.organization) continue;
         const where = t(each.receiver ? "goods.recall.incoming" : "goods.recall.in_stock");
         rows.push([goodsName(lot), expiryText(each.expires_ms), stockText(each), where]);

@@ -59,5 +59,5 @@ async function stateOf(session, id) {
   const { progress, cut } = await session.get(`/v1/recalls/${id}`);
   const own = progress.find((each) => each.organization === session.wallet.organization);
   // If the node could not check all lots, assume that the recall affects this organization.
-  return own?.acknowledgement ? "answered" : own || cut ? "waiting" : "others";
+  return own?.acknowledgment ? "answered" : own || cut ? "waiting" : "others";
 }

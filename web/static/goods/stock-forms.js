@@ -55,9 +55,9 @@ export function Count(props) {
     const own = (await session.list(path, {}, "holders")).filter(
       (each) => each.organization === session.wallet.organization,
     );
-    /** @param {string[]} fates @param {(holder: any) => number} measure */
-    const sum = (fates, measure = ({ amount }) => (amount ? valueOf(amount) : 0)) =>
-      own.reduce((total, each) => total + (fates.includes(each.fate) ? measure(each) : 0), 0);
+    /** @param {string[]} outcomes @param {(holder: any) => number} measure */
+    const sum = (outcomes, measure = ({ amount }) => (amount ? valueOf(amount) : 0)) =>
+      own.reduce((total, each) => total + (outcomes.includes(each.outcome) ? measure(each) : 0), 0);
     const packs = row.unit ? 0 : sum(["in hand"], (each) => each.pieces);
     const change = exact(Number(quantity) - sum(["in hand"]) - packs);
     if (change > exact(sum(["decommissioned", "dispensed", "exported"])))

@@ -59,7 +59,7 @@ async function placesOfItem(session, name) {
 /** @param {Session} session @param {string} name */
 async function placesOfLot(session, name) {
   return (await session.list(`/v1/lots/${name}/holders`, {}, "holders"))
-    .filter((each) => each.receiver || each.fate === "in hand")
+    .filter((each) => each.receiver || each.outcome === "in hand")
     .map((each) => `${placeText(session, each)}: ${stockText(each)}`);
 }
 

@@ -18,7 +18,7 @@ import { keyring, ownerId } from "./wallet.js";
  *   An entry of the API's list of records.
  */
 
-const RELEASE_MS = 15_000;
+const KEY_GRANT_MS = 15_000;
 const POLL_MS = 500;
 
 /** @param {unknown} error */
@@ -67,13 +67,13 @@ export async function openCategoryKey(session, name, options) {
   try {
     return await unsealed(entry.seals);
   } catch (error) {
-    const releases = await session.list(`${base}/releases?category=${category}`, options);
-    const ours = releases.find(
+    const grants = await session.list(`${base}/key-grants?category=${category}`, options);
+    const ours = grants.find(
       (each) =>
         each.author === author && each.epoch === epoch && keys.some(([id]) => id === each.reader),
     );
     if (!ours) throw error;
-    return unsealed(ours.release.sealed);
+    return unsealed(ours.grant.sealed);
   }
 }
 
@@ -144,7 +144,7 @@ export class RecordReader {
   /** @param {CategoryName} name */
   #key(name) {
     return this.#once([name.category, name.author, name.epoch].join(), () =>
-      this.isSelf ? this.#own(name) : this.#released(name),
+      this.isSelf ? this.#own(name) : this.#granted(name),
     );
   }
 
@@ -160,7 +160,7 @@ export class RecordReader {
       const path = `/v1/patients/${this.patient}/identity`;
       const { keys_changed_ms } = await this.#once(path, () => this.session.get(path));
       if (!keys_changed_ms) throw error;
-      const isRecent = this.session.nowMs() < keys_changed_ms + RELEASE_MS;
+      const isRecent = this.session.nowMs() < keys_changed_ms + KEY_GRANT_MS;
       const key = isRecent && (await this.#awaited(name));
       if (!key) throw new Problem("key.not_resealed", { cause: error });
       return key;
@@ -168,7 +168,7 @@ export class RecordReader {
   }
 
   /** Logs the access, which makes the author's node grant the key. @param {CategoryName} name */
-  async #released(name) {
+  async #granted(name) {
     await this.session.submit([
       {
         type: "access.log",
@@ -182,13 +182,13 @@ export class RecordReader {
       },
     ]);
     const key = await this.#awaited(name);
-    if (!key) throw new Problem("key.not_released");
+    if (!key) throw new Problem("key.not_granted");
     return key;
   }
 
   /** Waits for the key grant. Returns null on a timeout. @param {CategoryName} name */
   async #awaited(name) {
-    const endMs = Date.now() + RELEASE_MS;
+    const endMs = Date.now() + KEY_GRANT_MS;
     while (Date.now() < endMs) {
       try {
         return await openCategoryKey(this.session, name, this.options);

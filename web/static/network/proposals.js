@@ -29,7 +29,7 @@ export async function proposalsFor(session) {
     // A member votes on its own removal if the others are too few to form a majority.
     const { members, suspended } = consortium;
     const isNeeded =
-      /^(validator\.|organization\.release)/.test(subject.type) &&
+      /^(validator\.|organization\.remove)/.test(subject.type) &&
       2 * new Set([...suspended, subject.organization]).size >= members.length;
     const concerned = isNeeded ? [] : [subject.organization];
     each.isWaiting = ![...concerned, ...suspended, ...voted].includes(own);

@@ -22,13 +22,13 @@ export default function Appoint({ session }) {
   /** @param {{until: string, guardian?: string}} values @param {FormData} all */
   async function invite({ until, guardian }, all) {
     const scope = {
-      powers: all.getAll("powers").sort(),
+      permissions: all.getAll("permissions").sort(),
       categories: [],
       valid_from_ms: null,
       valid_until_ms: until ? Date.parse(`${until}T23:59:59`) : null,
       guardian: Boolean(guardian),
     };
-    if (!scope.powers.length) throw new Problem("proxy.no_power");
+    if (!scope.permissions.length) throw new Problem("proxy.no_permission");
     const { code } = await session.post("/v1/cosignings", {
       purpose: TYPE,
       patient: session.wallet.principal,
@@ -65,11 +65,11 @@ export default function Appoint({ session }) {
   return html`<${Page} title=${title} answer=${t("patient.appoint.answer")}>
     <${Form} submit=${t("invitation.show")} action=${invite}>
       <${Choices}
-        legend=${t("patient.appoint.powers")}
-        name="powers"
+        legend=${t("patient.appoint.permissions")}
+        name="permissions"
         several
         chosen=${["read"]}
-        options=${PERMISSIONS.map((each) => [each, t(`patient.proxies.powers.${each}`)])}
+        options=${PERMISSIONS.map((each) => [each, t(`patient.proxies.permissions.${each}`)])}
       />
       <${Choice} label=${t("patient.appoint.guardian")} name="guardian" />
       <${Field}

@@ -176,7 +176,7 @@ function Parts({ patient }) {
 }
 
 /**
- * Seals the newest keys of what the patient wrote to the gateway, because no hospital can release
+ * Seals the newest keys of what the patient wrote to the gateway, because no hospital can grant
  * them. A proxy does not have these keys.
  * @param {Patient} patient @param {string[]} categories Empty means all but the restricted one.
  */
@@ -191,7 +191,7 @@ async function standingKeys(patient, categories) {
   );
   if (!written.length) return [];
   const gateway = await session.recipient(session.network.member);
-  const given = (await patient.list("releases"))
+  const given = (await patient.list("key-grants"))
     .filter(({ reader, author }) => reader === gateway.id && author === owner)
     .map(({ category, epoch }) => `${category} ${epoch}`);
   const keys = [];

@@ -29,7 +29,7 @@ async function load(patient) {
     entriesOf(patient),
     patient.hospital(),
   ]);
-  const holds = placed.filter(({ hold }) => hold.released_ms === null);
+  const holds = placed.filter(({ hold }) => hold.lifted_ms === null);
   return {
     erasures: erasures.sort((a, b) => b.erasure.requested_ms - a.erasure.requested_ms),
     holds,

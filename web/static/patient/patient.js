@@ -41,7 +41,7 @@ export class Patient {
 
   /** @param {Permission} permission */
   may(permission) {
-    return this.appointment?.powers.includes(permission) ?? true;
+    return this.appointment?.permissions.includes(permission) ?? true;
   }
 
   /**

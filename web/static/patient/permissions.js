@@ -221,9 +221,9 @@ function Appointment({ id, appointment, parts, view: { patient, done } }) {
       ${t("patient.proxies.sentence", {
         number: shortNumber(id),
         date: date(appointment.valid_from_ms),
-        powers: listed(
-          appointment.powers.map((/** @type {string} */ each) =>
-            t(`patient.proxies.powers.${each}`),
+        permissions: listed(
+          appointment.permissions.map((/** @type {string} */ each) =>
+            t(`patient.proxies.permissions.${each}`),
           ),
         ),
         parts: partsInWords(appointment.categories, parts),

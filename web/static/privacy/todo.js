@@ -333,18 +333,18 @@ function Hold(props) {
     item: { id, hold, blocks },
   } = props;
   const values = { name: session.nameOf(hold.organization), date: date(hold.placed_ms) };
-  const mayRelease = [hold.organization, ...regulators(session)].includes(
+  const mayLift = [hold.organization, ...regulators(session)].includes(
     session.wallet.organization,
   );
-  async function release() {
-    await session.submit([{ type: "hold.release", hold: id }]);
-    await succeed(t("privacy.holds.released"));
+  async function lift() {
+    await session.submit([{ type: "hold.lift", hold: id }]);
+    await succeed(t("privacy.holds.lifted"));
   }
   return html`<${Case} ...${props} title=${t("privacy.holds.hold")}>
     <p>${hold.category ? t("privacy.holds.category", values) : t("privacy.holds.all", values)}</p>
     ${hold.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${hold.note} />`}
     ${blocks && html`<p>${t("privacy.holds.blocks")}</p>`}
-    ${mayRelease && html`<${Form} kind="secondary" submit=${t("privacy.holds.release")} action=${release} />`}
+    ${mayLift && html`<${Form} kind="secondary" submit=${t("privacy.holds.lift")} action=${lift} />`}
   <//>`;
 }
 

@@ -14,7 +14,7 @@ from gateway.plugin import category_rules_of
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.ids import derived_categories, emergency_summary, new_case_id, restricted_category
-from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
+from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
 from ledger.state import decoded
 from node.operator.config import NodeConfig
 from node.operator.errors import InvalidSetting
@@ -334,7 +334,7 @@ async def test_legal_hold_postpones_the_erasure_but_not_the_restriction(harness:
     await patch(harness, condition, meta=label("R"))
     assert (await harness.b.get(f"/{condition}/_history/1")).status == 404
     assert old in ciphertexts(harness, condition)
-    await harness.submit(officer, HoldRelease(hold))
+    await harness.submit(officer, HoldLift(hold))
     await patch(harness, condition, onsetString="2020")
     assert old not in ciphertexts(harness, condition)
 

@@ -24,7 +24,7 @@ from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     sold_to,
     suspect_report,
 )
@@ -194,7 +194,7 @@ def test_custodian_quarantines_only_its_own_stock(delivered: SupplyHarness, subj
         assert len(found.holds) == len(found.reasons) == count
         assert len(alerts(chain.state, member, START_MS, 10).alerts) == count
     assert chain.submit("pharmacy-nurse", quarantine(subject)) == OK
-    assert chain.submit("hospital-nurse", quarantine_release(subject, "hospital")) == OK
+    assert chain.submit("hospital-nurse", quarantine_lift(subject, "hospital")) == OK
     assert chain.dispense("hospital", ONE) == OK
     assert chain.dispense("pharmacy", ELSEWHERE).code == "supply.quarantined"
 
@@ -213,7 +213,7 @@ def test_hold_on_a_lot_outlasts_corrections_and_returns(delivered: SupplyHarness
     assert found is not None
     assert [(each.organization, each.reason) for each in found.reasons] == [("hospital", "stolen")]
     assert chain.ship("hospital", "pharmacy", ONE, disposition="returned") == OK
-    assert chain.submit("hospital-nurse", quarantine_release(PACKS, "hospital")) == OK
+    assert chain.submit("hospital-nurse", quarantine_lift(PACKS, "hospital")) == OK
     assert chain.receive("pharmacy", ONE) == OK
     assert chain.dispense("pharmacy", ONE).code == "supply.quarantined"
     assert chain.dispense("hospital", TWO) == chain.dispense("pharmacy", ELSEWHERE) == OK
@@ -223,7 +223,7 @@ def test_manufacturer_can_widen_the_hold_on_its_own_stock(delivered: SupplyHarne
     assert delivered.observe("manufacturer", "holding", quantities=some(BAGS, 999)) == OK
     assert delivered.submit("manufacturer-admin", quarantine(BAGS)) == OK
     assert delivered.dispense("pharmacy", quantities=some(BAGS, 1)).code == "supply.quarantined"
-    assert delivered.submit("manufacturer-admin", quarantine_release(BAGS, "manufacturer")) == OK
+    assert delivered.submit("manufacturer-admin", quarantine_lift(BAGS, "manufacturer")) == OK
     assert delivered.ship("manufacturer", "hospital", quantities=some(BAGS, 1)) == OK
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from chain.block import OK, Result
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
-from ledger.schema.quality import QuarantineRelease
+from ledger.schema.quality import QuarantineLift
 from ledger.schema.supply_fields import ENDS, Amount, ClassQuantities
 from ledger.supply.events import event_context
 from ledger.supply.quality import conditions
@@ -180,13 +180,13 @@ def test_favorable_term_lifts_no_quarantine_but_a_release_lifts_both(made: Suppl
     assert made.observe("manufacturer", "inspecting", ONE, disposition="conformant") == OK
     assert is_held(made)
     assert made.observe("manufacturer", "inspecting", ONE, disposition="damaged") == OK
-    assert made.submit("manufacturer-admin", QuarantineRelease(ONE, "manufacturer")) == OK
+    assert made.submit("manufacturer-admin", QuarantineLift(ONE, "manufacturer")) == OK
     assert not is_held(made)
     assert made.observe("manufacturer", "inspecting", TWO, disposition="damaged") == OK
-    assert made.submit("manufacturer-service", QuarantineRelease(TWO, "manufacturer")).code == (
+    assert made.submit("manufacturer-service", QuarantineLift(TWO, "manufacturer")).code == (
         "sender.wrong_kind"
     )
-    assert made.submit("manufacturer-admin", QuarantineRelease(TWO, "manufacturer")) == OK
+    assert made.submit("manufacturer-admin", QuarantineLift(TWO, "manufacturer")) == OK
     assert not is_held(made, TWO)
 
 

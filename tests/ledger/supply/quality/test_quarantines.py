@@ -11,7 +11,7 @@ from tests.ledger.supply.quality_harness import (
     PALLET,
     PRODUCT,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     sold_to,
 )
 
@@ -78,7 +78,7 @@ def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     for sender in ("pharmacy-nurse", "manufacturer-admin", "regulator-admin"):
         assert chain.submit(sender, quarantine(ONE)) == OK
-        assert chain.submit(sender, quarantine(ONE)).code == "quarantine.in_force"
+        assert chain.submit(sender, quarantine(ONE)).code == "quarantine.exists"
     rights = {each.organization: each.right for each in queries.quarantines_of(chain.state, ONE)}
     assert rights == {
         "manufacturer": "manufacturer",
@@ -87,7 +87,7 @@ def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
     }
     for organization in ("pharmacy", "manufacturer", "regulator"):
         assert chain.dispense("pharmacy", ONE).code == "supply.quarantined"
-        assert chain.submit(f"{organization}-admin", quarantine_release(ONE, organization)) == OK
+        assert chain.submit(f"{organization}-admin", quarantine_lift(ONE, organization)) == OK
     assert queries.quarantines_of(chain.state, ONE) == ()
     assert chain.dispense("pharmacy", ONE) == OK
 
@@ -97,26 +97,26 @@ def test_service_can_quarantine_but_only_a_person_lifts(chain: SupplyHarness, su
     in_pharmacy(chain)
     chain.submit("manufacturer-service", quarantine(subject))
     assert chain.bars(
-        quarantine_release(subject, "manufacturer"), "manufacturer-service", "manufacturer-logger"
+        quarantine_lift(subject, "manufacturer"), "manufacturer-service", "manufacturer-logger"
     )
     for sender in ("pharmacy-admin", "rival-admin"):
-        refused = chain.submit(sender, quarantine_release(subject, "manufacturer"))
+        refused = chain.submit(sender, quarantine_lift(subject, "manufacturer"))
         assert refused.code == "quarantine.not_permitted"
-    assert chain.submit("manufacturer-nurse", quarantine_release(subject, "manufacturer")) == OK
+    assert chain.submit("manufacturer-nurse", quarantine_lift(subject, "manufacturer")) == OK
     assert chain.dispense("pharmacy", ONE) == OK
 
 
 def test_regulator_lifts_any_quarantine(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.submit("pharmacy-nurse", quarantine(ONE))
-    assert chain.submit("regulator-auditor", quarantine_release(ONE, "pharmacy")) == OK
+    assert chain.submit("regulator-auditor", quarantine_lift(ONE, "pharmacy")) == OK
     assert chain.dispense("pharmacy", ONE) == OK
 
 
 @pytest.mark.parametrize("subject", [ONE, lot(), pack("unheard-of")])
 def test_rejects_lifting_a_nonexistent_quarantine(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
-    result = chain.submit("pharmacy-admin", quarantine_release(subject, "pharmacy"))
+    result = chain.submit("pharmacy-admin", quarantine_lift(subject, "pharmacy"))
     assert result.code == "quarantine.unknown"
 
 
@@ -128,15 +128,15 @@ def test_lifts_an_events_hold_on_an_amount(chain: SupplyHarness, sender: str, su
     chain.ship("manufacturer", "hospital", quantities=ten)
     assert chain.receive("hospital", quantities=ten, disposition="damaged") == OK
     assert chain.dispense("hospital", quantities=one).code == "supply.quarantined"
-    assert chain.bars(quarantine_release(subject, "hospital"), "hospital-service")
+    assert chain.bars(quarantine_lift(subject, "hospital"), "hospital-service")
     for other in ("rival-admin", "manufacturer-admin"):
-        refused = chain.submit(other, quarantine_release(subject, "hospital"))
+        refused = chain.submit(other, quarantine_lift(subject, "hospital"))
         assert refused.code == "quarantine.not_permitted"
     assert (
-        chain.submit("manufacturer-admin", quarantine_release(subject, "manufacturer")).code
+        chain.submit("manufacturer-admin", quarantine_lift(subject, "manufacturer")).code
         == "quarantine.unknown"
     )
-    assert chain.submit(sender, quarantine_release(subject, "hospital")) == OK
+    assert chain.submit(sender, quarantine_lift(subject, "hospital")) == OK
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
@@ -146,9 +146,9 @@ def test_lifting_an_amounts_hold_keeps_other_quarantines(chain: SupplyHarness) -
     chain.ship("manufacturer", "hospital", quantities=ten)
     assert chain.receive("hospital", quantities=ten, disposition="damaged") == OK
     assert chain.submit("manufacturer-admin", quarantine(lot())) == OK
-    assert chain.submit("hospital-admin", quarantine_release(lot(), "hospital")) == OK
+    assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
     assert chain.dispense("hospital", quantities=ten).code == "supply.quarantined"
-    assert chain.submit("manufacturer-admin", quarantine_release(lot(), "manufacturer")) == OK
+    assert chain.submit("manufacturer-admin", quarantine_lift(lot(), "manufacturer")) == OK
     assert chain.dispense("hospital", quantities=ten) == OK
 
 
@@ -185,12 +185,12 @@ def test_inherited_hold_is_lifted_by_the_same_role(
     assert chain.unpack("wholesaler", CASE, *(() if bulk else (ONE, TWO))) == OK
     assert chain.ship("wholesaler", "pharmacy", ONE).code == "supply.quarantined"
     for other in {"wholesaler", "manufacturer", "pharmacy"} - {held_by}:
-        refused = chain.submit(f"{other}-admin", quarantine_release(ONE, other))
+        refused = chain.submit(f"{other}-admin", quarantine_lift(ONE, other))
         assert not refused.ok
-    assert chain.submit(f"{held_by}-nurse", quarantine_release(ONE, held_by)) == OK
+    assert chain.submit(f"{held_by}-nurse", quarantine_lift(ONE, held_by)) == OK
     assert chain.ship("wholesaler", "pharmacy", ONE) == OK
     assert chain.ship("wholesaler", "pharmacy", TWO).code == "supply.quarantined"
-    assert chain.submit("regulator-admin", quarantine_release(TWO, "regulator")) == OK
+    assert chain.submit("regulator-admin", quarantine_lift(TWO, "regulator")) == OK
     assert chain.ship("wholesaler", "pharmacy", TWO) == OK
 
 
@@ -218,7 +218,7 @@ def test_relabeling_keeps_a_quarantine(chain: SupplyHarness) -> None:
     assert chain.observe("manufacturer", "decommissioning", "urn:case") == OK
     assert chain.pack("manufacturer", "urn:case", ONE) == OK
     assert chain.ship("manufacturer", "pharmacy", "urn:case").code == "supply.quarantined"
-    assert chain.submit("wholesaler-nurse", quarantine_release("urn:case", "wholesaler")) == OK
+    assert chain.submit("wholesaler-nurse", quarantine_lift("urn:case", "wholesaler")) == OK
     assert chain.ship("manufacturer", "pharmacy", "urn:case") == OK
 
 
@@ -229,5 +229,5 @@ def test_recommissioned_pack_stays_in_quarantine(chain: SupplyHarness) -> None:
     assert chain.declare("manufacturer", event) == OK
     assert chain.commission("manufacturer", ONE, lot="L2") == OK
     assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.quarantined"
-    assert chain.submit("regulator-admin", quarantine_release(ONE, "regulator")) == OK
+    assert chain.submit("regulator-admin", quarantine_lift(ONE, "regulator")) == OK
     assert chain.ship("manufacturer", "pharmacy", ONE) == OK

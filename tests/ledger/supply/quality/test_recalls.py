@@ -14,7 +14,7 @@ from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
     RECALL,
-    acknowledgement,
+    acknowledgment,
     closing,
     pieces,
     recall,
@@ -163,9 +163,9 @@ def test_recalls_per_lot_are_limited(chain: SupplyHarness) -> None:
 
 def test_any_organization_acknowledges_and_can_update(chain: SupplyHarness) -> None:
     chain.submit("manufacturer-admin", recall(lot()))
-    assert chain.submit("pharmacy-nurse", acknowledgement(5, 3, 1, 0)) == OK
-    assert chain.submit("pharmacy-service", acknowledgement(5, 3, 3, 2)) == OK
-    statement = dict(queries.acknowledgements(chain.state, RECALL))
+    assert chain.submit("pharmacy-nurse", acknowledgment(5, 3, 1, 0)) == OK
+    assert chain.submit("pharmacy-service", acknowledgment(5, 3, 3, 2)) == OK
+    statement = dict(queries.acknowledgments(chain.state, RECALL))
     found = statement.pop("pharmacy")
     assert found is not None
     assert (found.held, found.dispensed) == (pieces(5), pieces(3))
@@ -175,12 +175,12 @@ def test_any_organization_acknowledges_and_can_update(chain: SupplyHarness) -> N
 
 
 def test_rejects_acknowledging_a_closed_or_unknown_recall(chain: SupplyHarness) -> None:
-    assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.unknown"
+    assert chain.submit("pharmacy-nurse", acknowledgment()).code == "recall.unknown"
     assert chain.submit("manufacturer-admin", closing()).code == "recall.unknown"
     chain.submit("manufacturer-admin", recall(lot()))
-    assert chain.submit("pharmacy-logger", acknowledgement()).code == "sender.wrong_kind"
+    assert chain.submit("pharmacy-logger", acknowledgment()).code == "sender.wrong_kind"
     chain.submit("manufacturer-admin", closing())
-    assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.closed"
+    assert chain.submit("pharmacy-nurse", acknowledgment()).code == "recall.closed"
 
 
 def test_scope_must_be_sorted_and_distinct(chain: SupplyHarness) -> None:
@@ -207,12 +207,12 @@ def test_acknowledged_totals_must_be_canonical(
     chain: SupplyHarness, totals: Totals, code: str, field: str
 ) -> None:
     with pytest.raises(InvalidMessage) as caught:
-        chain.submit("pharmacy-nurse", replace(acknowledgement(), held=totals))
+        chain.submit("pharmacy-nurse", replace(acknowledgment(), held=totals))
     assert (caught.value.code, caught.value.field) == (code, f"actions[0].{field}")
 
 
 def test_rejects_more_notified_than_identified_patients(chain: SupplyHarness) -> None:
     with pytest.raises(InvalidMessage) as caught:
-        chain.submit("pharmacy-nurse", acknowledgement(5, 5, 1, 2))
+        chain.submit("pharmacy-nurse", acknowledgment(5, 5, 1, 2))
     assert caught.value.code == "recall.unclear_counts"
     assert caught.value.field == "actions[0].notified"

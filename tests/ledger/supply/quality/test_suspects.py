@@ -11,7 +11,7 @@ from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
     pending_verifications,
-    quarantine_release,
+    quarantine_lift,
     sold_to,
     suspect_report,
     verification_request,
@@ -227,7 +227,7 @@ def test_goods_without_serial_numbers_are_reported_by_lot(
         assert refused.code == "verification.not_quality_unit"
     assert chain.submit("manufacturer-admin", verification_response("genuine")) == OK
     if sender == "hospital-nurse":
-        assert chain.submit("hospital-nurse", quarantine_release(subject, "hospital")) == OK
+        assert chain.submit("hospital-nurse", quarantine_lift(subject, "hospital")) == OK
     assert chain.dispense("hospital", quantities=one) == OK
     assert chain.dispense("pharmacy", quantities=one) == OK
 

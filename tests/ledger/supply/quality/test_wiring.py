@@ -15,11 +15,11 @@ from ledger.supply.quality.recalls import FOLLOWED_MAX
 from tests.ledger.harness import digest, encoded
 from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
-    acknowledgement,
+    acknowledgment,
     closing,
     disposal,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     suspect_report,
     verification_request,
@@ -35,9 +35,9 @@ NOTED = (
     verification_response("genuine"),
 )
 OTHERS = (
-    acknowledgement(),
+    acknowledgment(),
     closing(),
-    quarantine_release(ONE, "manufacturer"),
+    quarantine_lift(ONE, "manufacturer"),
     verification_request(ONE),
 )
 
@@ -54,8 +54,8 @@ def test_actions_that_stop_goods_are_urgent(action: Action) -> None:
 @pytest.mark.parametrize(
     "action",
     [
-        acknowledgement(),
-        quarantine_release(ONE, "manufacturer"),
+        acknowledgment(),
+        quarantine_lift(ONE, "manufacturer"),
         disposal(ONE),
         verification_request(ONE),
         verification_response("genuine"),
@@ -113,7 +113,7 @@ def test_note_is_listed_as_an_attachment(chain: SupplyHarness, action: Action) -
     bare = replace(chain.transaction("manufacturer-admin", noted), attachments=())
     with pytest.raises(InvalidMessage) as caught:
         prepare(encoded(bare), Parameters())
-    assert caught.value.code == "transaction.missing_attachment"
+    assert caught.value.code == "transaction.unlisted_attachment"
     assert caught.value.field == "actions[0].note"
 
 

@@ -10,11 +10,11 @@ from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality.excursion_helpers import held_case
 from tests.ledger.supply.quality_harness import (
     CASE,
-    acknowledgement,
+    acknowledgment,
     closing,
     disposal,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     sold_to,
     suspect_report,
@@ -56,7 +56,7 @@ def test_recall_alerts_all_members_concerned(chain: SupplyHarness) -> None:
     assert kinds(chain, "wholesaler") == ["recall.incoming"]
     assert set(kinds(chain, "manufacturer")) == {"recall.held", "recall.outgoing"}
     assert kinds(chain, "rival") == []
-    chain.submit("pharmacy-nurse", acknowledgement(2, 3, 3, 3))
+    chain.submit("pharmacy-nurse", acknowledgment(2, 3, 3, 3))
     assert kinds(chain, "pharmacy") == ["recall.held"]
     chain.submit("manufacturer-admin", closing())
     assert kinds(chain, "pharmacy") == []
@@ -114,7 +114,7 @@ def test_quarantine_alerts_its_issuer_and_the_custodian(chain: SupplyHarness, su
         (alert,) = alerts_for(chain, member)
         assert alert == SupplyAlert("quarantine", subject, chain.timestamp_ms, ("regulator",))
     assert kinds(chain, "hospital") == []
-    chain.submit("regulator-admin", quarantine_release(subject, "regulator"))
+    chain.submit("regulator-admin", quarantine_lift(subject, "regulator"))
     assert kinds(chain, "pharmacy") == []
 
 

@@ -210,7 +210,7 @@ async def test_patient_sees_own_records_and_cannot_detect_others(
                 f"/v1/patients/{{}}/{what}",
             )
             for what in (
-                *("requests", "releases", "proxies", "emergencies", "careplans", "erasures"),
+                *("requests", "key-grants", "proxies", "emergencies", "careplans", "erasures"),
                 "holds",
             )
         ),

@@ -25,7 +25,7 @@ from tests.ledger.supply.quality_harness import (
     closing,
     disposal,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     recall,
     sold_to,
     suspect_report,
@@ -72,8 +72,8 @@ def test_alerts_name_the_affected_goods(chain: SupplyHarness) -> None:
         ("manufacturer-admin", recall(*scope)): ("recall.open", scope, "recall"),
         ("manufacturer-admin", closing()): ("recall.close", scope, "recall"),
         ("manufacturer-nurse", quarantine(ONE)): ("quarantine.place", (ONE,), None),
-        ("manufacturer-nurse", quarantine_release(ONE, "manufacturer")): (
-            "quarantine.release",
+        ("manufacturer-nurse", quarantine_lift(ONE, "manufacturer")): (
+            "quarantine.lift",
             (ONE,),
             None,
         ),

@@ -118,8 +118,8 @@ async def test_proxy_for_one_category_lists_only_that_category(
     proxy = await appointed(node, ProxyScope(("read",), (key.name.category,)))
     query = f"category={key.name.category.hex()}"
     assert [each["id"] for each in await listed(node, "records", query, proxy)] == records
-    assert await listed(node, "releases", query, proxy) == []
-    for name in ("records", "releases"):
+    assert await listed(node, "key-grants", query, proxy) == []
+    for name in ("records", "key-grants"):
         for beyond in ("", f"?category={other['category']}"):
             assert (await node.get(f"/v1/patients/{owner}/{name}{beyond}", proxy)).status == 404
 
@@ -152,7 +152,7 @@ async def test_only_the_proxy_can_list_their_appointments(node: Node) -> None:
     proxy = await appointed(node, ProxyScope(("care",)))
     path = f"/v1/principals/{proxy.principal.hex()}/appointments"
     (found,) = (await node.get(path, proxy)).document["items"]
-    assert (found["patient"], found["appointment"]["powers"]) == (owner, ["care"])
+    assert (found["patient"], found["appointment"]["permissions"]) == (owner, ["care"])
     assert (await node.get(f"/v1/principals/{owner}", proxy)).status == 200
     for other in (node.cast.patient, node.cast.clinician):
         assert (await node.get(path, other)).status == 404

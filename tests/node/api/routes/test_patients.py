@@ -20,7 +20,7 @@ from ledger.schema.care import (
     ErasureEntry,
     GoalReport,
     HoldEntry,
-    HoldRelease,
+    HoldLift,
 )
 from ledger.schema.consent import (
     AccessDispute,
@@ -30,20 +30,20 @@ from ledger.schema.consent import (
     RequestEntry,
 )
 from ledger.schema.fields import Permission
-from ledger.schema.record import ReleaseEntry
+from ledger.schema.record import KeyGrantEntry
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import HOSPITAL_B, committed, pages, with_a_record
 
 NOTE = b"a sealed note"
 LISTINGS = (
-    *("records", "categories", "consents", "accesses", "requests", "releases", "proxies"),
+    *("records", "categories", "consents", "accesses", "requests", "key-grants", "proxies"),
     *("emergencies", "careplans", "erasures", "holds"),
 )
 PERMISSION_BY_LIST: dict[str, Permission] = {
     "consents": "consent",
     "accesses": "consent",
     "requests": "consent",
-    "releases": "consent",
+    "key-grants": "consent",
     "proxies": "consent",
     "emergencies": "consent",
     "careplans": "care",
@@ -143,13 +143,13 @@ async def test_lists_legal_holds_including_lifted_ones(node: Node) -> None:
     second = builder.place_hold(node.cast.patient.principal)
     await committed(node, builder)
     builder = node.transactions.builder(node.cast.administrator)
-    builder.add(HoldRelease(first))
+    builder.add(HoldLift(first))
     await committed(node, builder)
     found = await pages(node, f"/v1/patients/{owner}/holds")
     entries = {bytes.fromhex(each["id"]): from_document(HoldEntry, each["hold"]) for each in found}
     assert entries.keys() == {first, second}
-    assert entries[first].released_ms is not None
-    assert entries[second].released_ms is None
+    assert entries[first].lifted_ms is not None
+    assert entries[second].lifted_ms is None
 
 
 async def test_lists_key_grants(node: Node) -> None:
@@ -162,12 +162,12 @@ async def test_lists_key_grants(node: Node) -> None:
     builder = patients(node)
     builder.grant_consent(patient, HOSPITAL_B, Provision(), tuple(keys), reader)
     await committed(node, builder)
-    found = await pages(node, f"/v1/patients/{owner}/releases")
+    found = await pages(node, f"/v1/patients/{owner}/key-grants")
     assert [each["category"] for each in found] == sorted(key.name.category.hex() for key in keys)
     assert {(each["author"], each["epoch"], each["reader"]) for each in found} == {
         (author.hex(), 0, HOSPITAL_B.hex())
     }
-    assert from_document(ReleaseEntry, found[0]["release"]).access is None
+    assert from_document(KeyGrantEntry, found[0]["grant"]).access is None
 
 
 async def test_lists_access_with_its_dispute(node: Node) -> None:
@@ -236,7 +236,7 @@ async def test_proxy_sees_the_lists_that_their_permissions_cover(node: Node) -> 
     await appointed(node, ProxyScope(("read",)), proxy)
     found = await pages(node, f"/v1/patients/{owner}/proxies")
     assert [each["id"] for each in found] == [proxy.principal.hex()]
-    assert from_document(AppointmentEntry, found[0]["appointment"]).powers == ("read",)
+    assert from_document(AppointmentEntry, found[0]["appointment"]).permissions == ("read",)
     assert await seen_by(node, proxy, owner) == set(LISTINGS)
     assert (await node.get(f"/v1/records/{record.hex()}", proxy)).status == 200
 

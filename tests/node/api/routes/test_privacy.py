@@ -8,7 +8,7 @@ from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import SUBMISSION, Submission
 from ledger.actions import Action
-from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
+from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
 from ledger.schema.consent import AccessDispute
 from ledger.schema.policies import DAY_MS
 from node.api.routes.privacy import ROUTES as PRIVACY_ROUTES
@@ -134,7 +134,7 @@ async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
     await after(patient, ErasureRequest(second, None, None))
     assert await after(officer, HoldPlace(hold, None, None)) == [(first, True), (second, True)]
     assert [each["id"] for each in await listed(node, f"{OWN}/holds")] == [hold.hex()]
-    await after(officer, HoldRelease(hold))
+    await after(officer, HoldLift(hold))
     assert await listed(node, f"{OWN}/holds") == []
     assert await after(officer, ErasureApprove(first)) == [(second, False)]
     cases = await listed(node, f"{OWN}/cases")

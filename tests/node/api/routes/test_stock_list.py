@@ -16,7 +16,7 @@ from tests.ledger.supply.quality_harness import (
     CASE,
     PALLET,
     quarantine,
-    quarantine_release,
+    quarantine_lift,
     sold_to,
 )
 from tests.ledger.supply.stock_harness import (
@@ -184,7 +184,7 @@ def test_goods_on_any_hold_are_not_usable(chain: SupplyHarness) -> None:
     assert usable() == 11
     chain.hold(CASE, HELD_EXCURSION)
     assert usable() == 6
-    assert chain.submit("hospital-admin", quarantine_release(one, "hospital")).ok
+    assert chain.submit("hospital-admin", quarantine_lift(one, "hospital")).ok
     assert chain.unpack("hospital", PALLET).ok
     assert usable() == 6
     chain.lift(CASE, HELD_EXCURSION)

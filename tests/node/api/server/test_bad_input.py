@@ -60,7 +60,7 @@ PATHS = [
     (f"/v1/patients/{'0' * 32}/consents?after={ID}", "query.after"),
     (f"/v1/patients/{'0' * 32}/accesses?after={ID}", "query.after"),
     (f"/v1/patients/{'0' * 32}/requests?after=00", "query.after"),
-    (f"/v1/patients/{'0' * 32}/releases?after={ID}", "query.after"),
+    (f"/v1/patients/{'0' * 32}/key-grants?after={ID}", "query.after"),
     (f"/v1/patients/{'0' * 32}/erasures?limit=0", "query.limit"),
     (f"/v1/patients/{MARK}/emergencies", "path.owner"),
     (f"/v1/careplans/{MARK}/versions", "path.id"),
