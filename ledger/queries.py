@@ -5,7 +5,13 @@ from chain.validators import ValidatorSet
 from ledger.governance.succession import acting_for
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import valid_keys
-from ledger.schema.consortium import ACTIVATION, HIGHEST_PARAMETERS, ActivationEntry
+from ledger.schema.consortium import (
+    ACTIVATION,
+    FENCE,
+    HIGHEST_PARAMETERS,
+    TOKEN_BYTES,
+    ActivationEntry,
+)
 from ledger.schema.identity import (
     ORGANIZATION,
     OWNER,
@@ -163,3 +169,9 @@ def record_versions(
     if current is not None and len(versions) < limit and current.version > after:
         versions.append(current)
     return tuple(versions)
+
+
+def fencing_token(state: EntryReader, member: str) -> bytes:
+    """Returns the fencing token of `member`, which is all zeros until its gateway sets one."""
+    entry = FENCE.get(state, member)
+    return bytes(TOKEN_BYTES) if entry is None else entry.token

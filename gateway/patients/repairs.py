@@ -19,8 +19,8 @@ from typing import Final, NamedTuple, TypeAlias
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
 from gateway.core.errors import Denied, Unavailable
+from gateway.core.fence import Fence
 from gateway.core.follower import FollowedBlock
-from gateway.core.pending_writes import PendingWrites
 from gateway.core.submitter import NoQuorum, Submitter
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
@@ -111,21 +111,21 @@ class PatientRepairs:
         vault: Vault,
         reader: AuditedReader,
         writer: RecordWriter,
-        pending: PendingWrites,
+        fence: Fence,
     ) -> None:
         self._submitter = submitter
         self._backend = submitter.backend
         self._vault = vault
         self._reader = reader
         self._writer = writer
-        self._pending = pending
+        self._fence = fence
         self._separating = Turns()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
         `actor` is None for an admission feed. If a feed repeats a merge, the ID of the existing
         change is returned. Raises `Rejected`, `NoQuorum` or `Busy`."""
-        await self._pending.settle()
+        token = await self._fence.token()
         state = decoded(self._backend.store.state)
         for link in links_of(state, patient) if actor is None else ():
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
@@ -136,10 +136,9 @@ class PatientRepairs:
                 is_feeds = entry.proposer.principal == self._submitter.wallet.principal
                 if is_feeds and entry.patients[1] == into:
                     return change
-        builder = self._submitter.builder()
-        change = builder.new_case(patient)
-        builder.add(PatientMerge(change, actor, into))
-        await self._pending.send(self._submitter.sign(builder))
+        change = self._submitter.builder().new_case(patient)
+        proposal = PatientMerge(change, actor, into)
+        await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
         return change
 
     async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:

@@ -17,6 +17,7 @@ from client.crypto.content import sealed_size
 from client.fhir_json import canonical
 from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.core.errors import Denied, Erased
+from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
 from gateway.fhir.categories import categories
@@ -52,7 +53,7 @@ from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists"})
+LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists", FENCED})
 """The ledger's error codes for a write that lost a race. The winning write may be an earlier
 request with the same idempotency key."""
 
@@ -122,8 +123,9 @@ class TransactionWriter:
         assert change.destination is not None, "a created resource must have a destination"
         return change.destination
 
-    async def execute(self) -> list[StepResult]:
-        """Commits the entries and returns their results in bundle order.
+    async def execute(self, token: bytes | None) -> list[StepResult]:
+        """Commits the entries and returns their results in bundle order. `token` is the fencing
+        token from before the first lookup, or None unless the write `depends_on_lookup`.
 
         Raises `FhirProblem` (nothing is written) or `InvalidMessage` for an invalid request,
         `Rejected` if it violates a ledger rule, and `Busy` or `NoQuorum` if it must be retried.
@@ -137,9 +139,7 @@ class TransactionWriter:
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
-            is_guarded = bool(self._conditions or names or self._patients.people or self._mark)
-            if is_guarded:
-                await self._gateway.pending_writes.settle()
+            if token is not None:  # The previous holder of a lock may have failed to index.
                 await self._gateway.index_status.wait_until_resumed()
             found = await self._match()
             await held.enter_async_context(self._logging_rejections())
@@ -150,7 +150,7 @@ class TransactionWriter:
             changes = [each for each in changes if each.step.entry.index not in done]
             mark = None if any(each.action == "keep" for each in steps) else self._mark
             try:
-                done |= await self._commit(changes, drafts, mark, is_guarded=is_guarded)
+                done |= await self._commit(changes, drafts, mark, token)
             except (Busy, CancelledError):  # Either can be raised after the commit.
                 self._gateway.index_status.note_missed_write()
                 raise
@@ -448,13 +448,11 @@ class TransactionWriter:
         changes: Sequence[_Change],
         drafts: Sequence[tuple[Step, AccessRequest]],
         mark: GatewayMark | None,
-        *,
-        is_guarded: bool,
+        token: bytes | None,
     ) -> dict[int, StepResult]:
         """Commits the record `changes` and access requests (`drafts`) as one ledger transaction.
         Returns the results by bundle entry index. `mark`, if given, records an HL7 v2 message as
-        accepted. Set `is_guarded` if the write depends on stored data, as a conditional create
-        does. Later guarded writes wait for its outcome, so that a retry creates no duplicates."""
+        accepted."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
@@ -473,8 +471,6 @@ class TransactionWriter:
                 draft.builder.add(request)
             if mark is not None:
                 draft.builder.add(mark)
-            if is_guarded:
-                draft.send = gateway.pending_writes.send
 
         limits = gateway.submitter.parameters()
         room = min(limits.actions_max, limits.attachments_max) // 4
@@ -485,6 +481,7 @@ class TransactionWriter:
                 compose,
                 actor=self._exchange.requester.principal,
                 patients=self._patients.new,
+                token=token,
                 has_room=is_small and any(each.category for each in destinations),
             )
             updated_ms = await self._exchange.in_thread(
@@ -536,6 +533,15 @@ class TransactionWriter:
                 )
             )
         return item
+
+
+def depends_on_lookup(entries: Sequence[Entry]) -> bool:
+    """Returns whether a search, a client-assigned id or a patient number decides which records the
+    bundle `entries` write. Blocking."""
+    requests = (each.request for each in entries if each.request)
+    return bool(lookups(entries)) or any(
+        each.type == "Patient" or client_ids.is_client_id(each.id or "") for each in requests
+    )
 
 
 def _check_put_creates(steps: Sequence[Step]) -> None:

@@ -12,7 +12,9 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.note import open_note
 from client.wallets.wallet import Wallet
 from gateway.core.failures import Failures
+from gateway.core.fence import Fence
 from gateway.core.follower import BlockConsumer, FollowedBlock, Follower
+from gateway.core.index_status import FIRST_LIVE, IndexStatus
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
 from gateway.gateway import Gateway
@@ -58,7 +60,9 @@ class Consumers:
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )
-        self.writer = RecordWriter(submitter, vault, keyring, self.key_rotator, wallets)
+        no_index = IndexStatus(submitter.backend, vault.database, int, FIRST_LIVE, asyncio.Event())
+        fence = Fence(submitter, no_index)
+        self.writer = RecordWriter(submitter, vault, keyring, self.key_rotator, fence, wallets)
 
     @asynccontextmanager
     async def following(self, *consumers: BlockConsumer) -> AsyncIterator[Follower]:

@@ -24,7 +24,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
-from ledger.schema.consortium import GatewayMark, StorageDeclare
+from ledger.schema.consortium import GatewayFence, GatewayMark, StorageDeclare
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import (
     KeyLease,
@@ -242,7 +242,12 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("admin-r", HoldLift(case_of("anna", "hold"))),
             harness.prepared("anna", erasure()),
             harness.prepared("admin-a", ErasureApprove(gone)),
-            harness.prepared("gateway-b", ErasureAttest(gone), GatewayMark(digest("message"))),
+            harness.prepared(
+                "gateway-b",
+                ErasureAttest(gone),
+                GatewayMark(digest("message")),
+                GatewayFence(bytes(32), digest("token")),
+            ),
             harness.prepared("gateway-b", StorageDeclare(digest("bucket"))),
             harness.prepared("gateway-b", StorageDeclare(None)),
             harness.prepared("admin-b", StorageDeclare(digest("new bucket"))),

@@ -299,7 +299,6 @@ GROWING = {
         "LocalLog._quota": "local log",
     },
     "gateway/records/permissions.py": {"Permissions._groups": CALL},
-    "gateway/core/pending_writes.py": {"PendingWrites._unconfirmed": OWN},
     "gateway/core/turns.py": {"Claims._claimed": CALL},
     "gateway/index/visibility.py": {"_Decisions.permitted": CALL},
     "gateway/records/writing.py": {

@@ -19,7 +19,6 @@ OBTAINED_BY = {
     "gateway/keys/keyring.py:recipients": KEPT,
     "gateway/records/contents.py:_read": "the callers of Contents are listed here",
     "gateway/records/contents.py:chunks": "the callers of Contents are listed here",
-    "gateway/core/pending_writes.py:_attachments": "it resends only what this node has uploaded",
     "gateway/records/reading.py:_chunks": ("stream",),
     "gateway/records/reading.py:_decrypt": ("_open",),
     "gateway/index/record_index.py:_open_and_add": ("index",),

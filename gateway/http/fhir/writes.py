@@ -8,6 +8,7 @@ from aiohttp import web
 
 from chain.errors import Rejected
 from client.fhir_json import Value
+from client.wire import IDEMPOTENCY_HEADER
 from gateway.fhir.bundles import Entry, Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.fhirpath_patch import malformed
 from gateway.fhir.meta import with_server_elements
@@ -29,7 +30,12 @@ from gateway.repository.client_ids import resolve_references, resolve_urls
 from gateway.repository.patching import as_updates
 from gateway.repository.patient_entries import with_corrections
 from gateway.repository.search_results import ATTEMPTS_MAX
-from gateway.repository.transactions import LOST_RACE, StepResult, TransactionWriter
+from gateway.repository.transactions import (
+    LOST_RACE,
+    StepResult,
+    TransactionWriter,
+    depends_on_lookup,
+)
 
 PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)
 
@@ -98,8 +104,10 @@ async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[Ste
     a concurrent write, retries and applies any patch to the newer version. Raises `FhirProblem`,
     `InvalidMessage` or `Rejected` for a bad request, and `Busy` or `NoQuorum` if it must be
     resent."""
+    is_fenced = IDEMPOTENCY_HEADER in context.headers or depends_on_lookup(entries)
 
     async def attempt() -> list[StepResult]:
+        token = await context.gateway.fence.token() if is_fenced else None
         found = await context.in_thread(
             lambda: resolve_urls(context, with_corrections(context, entries))
         )
@@ -107,7 +115,7 @@ async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[Ste
         writer = await context.in_thread(
             lambda: TransactionWriter(context, resolve_references(context, ready))
         )
-        return await writer.execute()
+        return await writer.execute(token)
 
     for _ in range(ATTEMPTS_MAX - 1):
         try:

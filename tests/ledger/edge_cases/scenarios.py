@@ -12,6 +12,7 @@ from chain.card import sign_card
 from chain.keys import EncryptionKey
 from chain.readiness import SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
+from ledger import queries
 from ledger.ids import (
     access_id,
     emergency_summary,
@@ -37,6 +38,7 @@ from ledger.schema.consent import (
     ReaderIntroduce,
 )
 from ledger.schema.consortium import (
+    GatewayFence,
     GatewayMark,
     NodeAnnounce,
     OrganizationPrefixes,
@@ -80,6 +82,7 @@ from ledger.schema.recovery import (
 from ledger.schema.stock import NoticePost
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited, KeyRange
 from ledger.schema.supply_fields import Amount, LotFacts
+from ledger.state import decoded
 from tests.ledger.consent_harness import (
     access,
     appointment,
@@ -796,6 +799,11 @@ def mark_block(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-service", GatewayMark(key(f"mark {run}").public))
 
 
+def replace_fencing_token(harness: EdgeCaseHarness, run: str) -> Scenario:
+    token = queries.fencing_token(decoded(harness.state), "hospital-a")
+    yield example("hospital-a-service", GatewayFence(token, key(f"token {run}").public))
+
+
 def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:
     transport = key(key_name)
     node = replace(node_of(OBSERVER), transport_certificate=transport_certificate(transport))
@@ -1120,4 +1128,5 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     request_verification,
     respond_to_verification,
     post_notice,
+    replace_fencing_token,
 )

@@ -9,16 +9,12 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from msgspec.structs import replace
 
-from chain.transaction import SIGNED
 from client.api import Client
 from gateway.core.submitter import VALIDITY_MS
 from gateway.database import DatabaseProblem
 from gateway.database.sqlite import DATABASE_FILE
-from ledger.schema.consortium import GatewayMark
 from ledger.schema.identity import PRINCIPAL
-from ledger.schema.policies import DAY_MS
 from ledger.schema.record import CATEGORY, RECORD
 from ledger.state import decoded
 from node.backend import Busy
@@ -120,7 +116,6 @@ async def test_write_that_depends_on_a_lookup_is_not_doubled_after_a_timeout(
         harness.solo.commit()
         assert count(harness) == (principals + (kind == "number"), records + 1)
         assert set(ward.versions().values()) == {1}
-        assert files("pending*") == []
 
 
 async def test_only_block_time_shows_that_a_write_has_expired(harness: Harness) -> None:
@@ -157,24 +152,6 @@ async def test_write_is_not_doubled_if_the_node_was_too_busy_to_await_it(harness
     node.autocommit = True
     ids(await harness.a.post("", looking_up("number")))
     assert count(harness) == (principals + 1, records + 1)
-
-
-async def test_saved_writes_that_can_never_be_committed_block_nothing(
-    hospitals: Hospitals, tmp_path: Path
-) -> None:
-    folder = tmp_path / "hospital-a" / "gateway"
-    async with open_ward(hospitals, tmp_path) as ward:
-        submitter = ward.harness.a.gateway.submitter
-        builder = submitter.builder()
-        builder.add(GatewayMark(bytes(32)))
-        early = builder.sign(submitter.next_block_ms() + 365 * DAY_MS)  # The clock was wrong.
-        damaged = SIGNED.encode(replace(early.signed, body=early.signed.body[:-1]))
-        for name, content in ((early.id.hex(), early.raw), ("a", damaged), ("b", early.raw[:9])):
-            (folder / f"pending-{name}").write_bytes(content)
-        (folder / "pending-unreadable").symlink_to(tmp_path / "missing")
-        await ward.restart()
-        ids(await ward.harness.a.post("", looking_up("create")))
-        assert not (folder / f"pending-{early.id.hex()}").exists()
 
 
 async def test_write_that_fails_after_its_commit_is_found_by_the_repeat(harness: Harness) -> None:

@@ -1,0 +1,108 @@
+"""Keeps a write that depends on a lookup from being stored twice (ADR 0061).
+
+A write that times out may still be committed. Its repeat would find nothing, and create the same
+patient or resource under another ID. Such a write therefore carries the member's fencing token, and
+the ledger rejects it once the token has changed. After a start or an unknown outcome, the gateway
+replaces the token before the next lookup, so an earlier write is either found or never committed.
+"""
+
+from typing import Final
+
+from chain.errors import InvalidMessage, Rejected
+from client.builder import BuiltTransaction
+from gateway.core.index_status import IndexStatus
+from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.turns import Turns
+from ledger import queries
+from ledger.schema.consortium import TOKEN_BYTES, GatewayFence
+from ledger.state import decoded
+from node.backend import Busy, Committed
+from node.health.warnings import NodeWarning
+
+FENCED: Final = "gateway.fenced"
+"""The rejection code for a write with an outdated token. Start over with `Fence.token`."""
+SUPERSEDED: Final = NodeWarning(
+    "gateway.superseded",
+    "another gateway has started to write for this member, so this one has stopped writing",
+    "run one gateway for each member: stop one of the two nodes, and restart the other",
+)
+_PREFIX_BYTES: Final = TOKEN_BYTES // 2
+
+
+class Fence:
+    """Holds the member's fencing token. Use it from the event loop.
+
+    The token protects against writes that no request awaits any more. Concurrent requests still
+    need a lock, from their lookup until their write is committed.
+    """
+
+    def __init__(self, submitter: Submitter, index_status: IndexStatus) -> None:
+        self._submitter = submitter
+        self._index_status = index_status
+        self._replacing = Turns()
+        self._prefix = submitter.random(_PREFIX_BYTES)
+        """Starts every token of this process, which thus recognizes one that is committed late."""
+        self._has_held_token = False
+        self._token: bytes | None = None
+        """The token for new writes, or None if it must be replaced first."""
+
+    async def token(self) -> bytes:
+        """Returns the token for a write. Call it before the write's first lookup.
+
+        When it returns, each write of unknown outcome is either in the record index or can never be
+        committed. Raises `Busy`, `NoQuorum`, or `Rejected` if the member may not write.
+        """
+        self.check_not_superseded()
+        while (token := self._token) is None:
+            async with self._replacing:
+                if self._token is None:
+                    await self._replace()
+        await self._index_status.wait_until_resumed()
+        return token
+
+    async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:
+        """Commits a transaction that carries `token`. Raises `Rejected` with the code `FENCED` if
+        the token is outdated, and otherwise the errors of `Submitter.send`."""
+        if token != self._token:
+            # The ledger may still accept the token, along with a write that the lookup has missed.
+            raise Rejected(FENCED, "token")
+        try:
+            return await self._submitter.send(built, timeout_s)
+        except BaseException as error:
+            if token == self._token and _may_still_commit(error):
+                self._token = None
+            raise
+
+    def is_superseded(self) -> bool:
+        """Returns whether another gateway has replaced this one's token."""
+        return self._has_held_token and not self._on_ledger().startswith(self._prefix)
+
+    def check_not_superseded(self) -> None:
+        """Raises `Busy` if another gateway has replaced this one's token."""
+        if self.is_superseded():
+            raise Busy(SUPERSEDED.code, f"{SUPERSEDED.cause}; {SUPERSEDED.fix}")
+
+    async def _replace(self) -> None:
+        """Commits a new token, unless another replacement is committed first."""
+        # Read before the check, or a token that arrives between the two would be taken back.
+        current = self._on_ledger()
+        self.check_not_superseded()
+        new = self._prefix + self._submitter.random(TOKEN_BYTES - _PREFIX_BYTES)
+        try:
+            await self._submitter.commit_actions(GatewayFence(current, new))
+        except Rejected as rejection:
+            if rejection.code != FENCED:
+                raise
+        else:
+            self._index_status.note_missed_write()
+            self._token, self._has_held_token = new, True
+
+    def _on_ledger(self) -> bytes:
+        state = decoded(self._submitter.backend.store.state)
+        return queries.fencing_token(state, self._submitter.member)
+
+
+def _may_still_commit(error: BaseException) -> bool:
+    if isinstance(error, NoQuorum):
+        return error.submitted
+    return not isinstance(error, Rejected | InvalidMessage | Busy)
