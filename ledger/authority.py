@@ -8,7 +8,6 @@ from chain.errors import Rejected
 from chain.transaction import Approval
 from chain.types import PrincipalKind
 from ledger.actions import Action
-from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
@@ -24,6 +23,7 @@ from ledger.schema.identity import (
 from ledger.schema.policies import policies
 from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
+from ledger.succession import acting_for, check_not_former
 
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 """The kinds of principal that review emergencies and resolve disputes. A principal's kind never

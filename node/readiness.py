@@ -8,9 +8,9 @@ from typing import Any, Final, Protocol
 from chain.block import Header
 from chain.genesis import BUCKET_ENTRIES
 from consensus.replica import Replica
-from ledger.governance.succession import former_member
 from ledger.queries import organization
 from ledger.state import decoded
+from ledger.succession import former_member
 from node.backend import NotReady
 from node.blocks.active_parameters import ActiveParameters
 from node.blocks.execution import InvalidBlock

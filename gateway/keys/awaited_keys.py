@@ -17,8 +17,8 @@ from gateway.core.follower import tip_height
 from gateway.core.submitter import Submitter
 from gateway.keys.keyring import Keyring
 from ledger import queries
-from ledger.governance.succession import acting_for
 from ledger.state import decoded
+from ledger.succession import acting_for
 
 GRANT_TIMEOUT_S: Final = 5.0
 """How many seconds a read waits for the author's node to grant a key."""

@@ -20,11 +20,11 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.governance import queries as governance_queries
-from ledger.governance.succession import former_member
 from ledger.ids import organization_owner
 from ledger.schema.consortium import OrganizationRemove
 from ledger.schema.succession import HANDOVER, HandoverAccept, HandoverOffer
 from ledger.state import StateReader, decoded
+from ledger.succession import former_member
 from node.backend import Busy
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 

@@ -36,7 +36,6 @@ from ledger import queries
 from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
-from ledger.governance.succession import acting_for
 from ledger.identity.persons import (
     are_separated,
     join_of,
@@ -61,6 +60,7 @@ from ledger.schema.identity_change import (
 from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
 from ledger.state import DecodedState, decoded
+from ledger.succession import acting_for
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")

@@ -19,12 +19,12 @@ from gateway.core.follower import FollowedBlock
 from gateway.core.submitter import Submitter
 from ledger import queries
 from ledger.actions import Action
-from ledger.governance.succession import acting_for
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import AccessLog
 from ledger.schema.identity import PrincipalEntry
 from ledger.state import StateReader, decoded
+from ledger.succession import acting_for
 from node.api.routes.alerts import ALERTING, subjects_of
 
 _LOG: Final = logging.getLogger("medlock.gateway")

@@ -13,7 +13,6 @@ from typing import Final, get_args
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide, is_suspended, latest_emergencies
 from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
-from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
 from ledger.ids import derived_categories, emergency_summary, grantee_of, organization_owner
 from ledger.records.scopes import scope_of
@@ -21,6 +20,7 @@ from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 _PAGE: Final = 256
 _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)

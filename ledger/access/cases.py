@@ -6,7 +6,6 @@ from typing import Final
 
 from chain.codec import Record
 from chain.types import MemberId, Milliseconds
-from ledger.governance.succession import acting_for
 from ledger.ids import TIME_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.care import (
@@ -22,6 +21,7 @@ from ledger.schema.consent import ACCESS, DISPUTE
 from ledger.schema.fields import Outcome
 from ledger.schema.table import time_bytes
 from ledger.state import EntryReader, StateReader, decoded
+from ledger.succession import acting_for
 
 CURSOR_BYTES: Final = TIME_BYTES + 32
 

@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 from chain.codec import Record
 from chain.types import Unsigned
 from ledger.authority import OUTSIDERS, organization_of, reviewer_of, treats_patients
-from ledger.governance.succession import acting_for
 from ledger.identity.persons import joined_to, same_person
 from ledger.ids import TIME_BYTES, logged_ms, organization_owner
 from ledger.queries import former_members, predecessors
@@ -42,6 +41,7 @@ from ledger.schema.identity_change import (
 )
 from ledger.schema.table import Table, time_bytes
 from ledger.state import DecodedState, StateReader, decoded
+from ledger.succession import acting_for
 
 T = TypeVar("T")
 

@@ -9,7 +9,6 @@ from chain.errors import Rejected
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
 from ledger.governance.decisions import is_void, require_proposal
 from ledger.governance.membership import is_validator
-from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity import recoveries
 from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
@@ -30,6 +29,7 @@ from ledger.schema.succession import (
     KeyRange,
 )
 from ledger.state import EntryReader
+from ledger.succession import acting_for, check_not_former
 
 
 def check_departure(state: EntryReader, subject: OrganizationRemove, field: str) -> None:

@@ -14,7 +14,6 @@ from ledger.authority import is_organization_suspended
 from ledger.governance import amendments, decisions, departures, membership, organizations
 from ledger.governance.decisions import require_proposal
 from ledger.governance.rates import PROPOSALS
-from ledger.governance.succession import check_not_former
 from ledger.governance.voting import Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request
@@ -47,6 +46,7 @@ from ledger.schema.policies import voting_rules
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, GONE, AdmissionEntry, HandoverAccept
 from ledger.schema.table import Table
 from ledger.state import Overlay
+from ledger.succession import check_not_former
 
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:

@@ -16,7 +16,6 @@ from ledger.access.consents import copy_denials, denials
 from ledger.access.decision import Actor, is_suspended
 from ledger.authority import PRIVACY_OFFICER_KINDS, may_review, organization_of, treats_patients
 from ledger.governance.decisions import was_suspended_since
-from ledger.governance.succession import acting_for
 from ledger.identity import persons, recoveries
 from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hospital
 from ledger.identity.proxies import check_registered, is_active
@@ -44,6 +43,7 @@ from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 
 DECISION_MS_MAX: Final = 30 * DAY_MS
 """How long a privacy officer has to approve an identity change, or to resume it after an objection.

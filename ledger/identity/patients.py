@@ -4,7 +4,6 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.governance.succession import acting_for
 from ledger.identity.principals import check_new
 from ledger.identity.proxies import check_registered
 from ledger.records.scopes import note_opening
@@ -12,6 +11,7 @@ from ledger.request import Request
 from ledger.schema.identity import OWNER, PRINCIPAL, PatientRegister, PrincipalEntry
 from ledger.schema.record import CATEGORY, CategoryEntry
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 
 PROPOSER_KINDS: Final = ("administrator", "clinician")
 """The kinds of staff who can propose an identity change."""

@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_data_controller
-from ledger.governance.succession import acting_for
 from ledger.identity.proxies import check_registered
 from ledger.ids import organization_owner, owner_of
 from ledger.notes import keep_note
@@ -23,6 +22,7 @@ from ledger.schema.care import (
     HoldsEntry,
 )
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 
 
 def place(request: Request, action: HoldPlace) -> None:

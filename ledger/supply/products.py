@@ -5,7 +5,6 @@ from msgspec.structs import asdict, replace
 
 from chain.errors import Rejected
 from ledger.authority import is_regulator, organization_of
-from ledger.governance.succession import acting_for, check_not_former
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
@@ -30,6 +29,7 @@ from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import GROUPED
 from ledger.schema.supply_fields import EARLIER_DATES_MAX
 from ledger.state import EntryReader
+from ledger.succession import acting_for, check_not_former
 from ledger.supply.naming import is_under, product_name
 from ledger.supply.quality.roles import manufacturer_of_class
 

@@ -4,9 +4,9 @@ import logging
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
-from ledger.governance.succession import former_member
 from ledger.queries import organization, validators
 from ledger.state import StateReader, decoded
+from ledger.succession import former_member
 
 ANNOUNCE: Final = "medlock node announce --dir DIR"
 

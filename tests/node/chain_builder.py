@@ -18,11 +18,11 @@ from ledger.actions import ACTION, Action
 from ledger.request import BlockContext
 from node.assembly import begin_chain
 from node.blocks.admission import Admission, Admitted, Offered, Outcome
+from node.blocks.chain_file import export_chain
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.health.metrics import Metrics
-from node.maintenance.chain_file import export_chain
 from node.validators.lost_quorum import Survivor
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store

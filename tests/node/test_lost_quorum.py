@@ -31,9 +31,9 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.identity import VALIDATOR_SET
 from node.blocks import engine as node_engine
+from node.blocks.chain_file import ChainEntry, verify_chain
 from node.blocks.execution import Executor, InvalidBlock
 from node.blocks.receipts import ReceiptWriter
-from node.maintenance.chain_file import ChainEntry, verify_chain
 from node.operator.errors import (
     InvalidStatement,
     OperatorError,

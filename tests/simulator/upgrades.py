@@ -20,9 +20,9 @@ from simulator.checks.coverage_goals import SEEDS_FOR_GOALS
 from simulator.faults.swarm import FaultProfile
 from simulator.run import Outcome, Run, guarded, honest_known_nodes
 from simulator.simulation import Simulation
-from simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS
-from simulator.upgrade.releases import Releases
-from simulator.upgrade.run import run_upgrade
+from tests.simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS
+from tests.simulator.upgrade.releases import Releases
+from tests.simulator.upgrade.run import run_upgrade
 from tests.support.next_version import NEW, OLD, BulletinPost, installed
 
 

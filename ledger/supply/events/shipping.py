@@ -10,7 +10,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.governance.succession import check_not_former
 from ledger.schema.goods import (
     SHIPMENT,
     SHIPMENT_DUE,
@@ -25,6 +24,7 @@ from ledger.schema.identity import ORGANIZATION
 from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
+from ledger.succession import check_not_former
 from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all

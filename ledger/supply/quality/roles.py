@@ -10,10 +10,10 @@ from typing import Final
 from chain.errors import Rejected
 from chain.types import PrincipalKind
 from ledger.authority import is_regulator
-from ledger.governance.succession import acting_for
 from ledger.request import Request
 from ledger.schema.goods import CONTAINER, PRODUCT, SHIPMENT, ItemEntry
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 from ledger.supply.custody import Custody, custody_of, lot_of
 from ledger.supply.naming import gtin_of, is_class, is_product
 

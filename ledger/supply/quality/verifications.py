@@ -8,7 +8,6 @@ import msgspec
 
 from chain.errors import Rejected
 from ledger.authority import is_regulator
-from ledger.governance.succession import acting_for, check_not_former
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import ItemEntry, NumberEntry
@@ -19,6 +18,7 @@ from ledger.schema.quality import (
     VerificationRequest,
     VerificationRespond,
 )
+from ledger.succession import acting_for, check_not_former
 from ledger.supply.custody import item_of, product_of
 from ledger.supply.quality.roles import (
     QUALITY_KINDS,

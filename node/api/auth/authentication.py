@@ -13,10 +13,10 @@ from aiohttp import web
 
 from client.wire import ASSERTION_TYPE
 from ledger import queries
-from ledger.governance.succession import former_member
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import grantee_of, owner_of
 from ledger.state import decoded
+from ledger.succession import former_member
 from node.api.auth import assertions
 from node.api.auth.access import (
     REGISTRABLE_KINDS,

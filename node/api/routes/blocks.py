@@ -28,7 +28,7 @@ from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import BLOCK, STATE_KEY, choice, number
 from node.api.server.routing import BYTES, Router, responds_as
 from node.backend import Busy
-from node.maintenance.chain_file import export_chain
+from node.blocks.chain_file import export_chain
 from storage.protocols import Store
 
 ROUTES: Final = Router()

@@ -18,12 +18,12 @@ from client.models.paging import Page
 from client.wallets.wallet import card_code
 from ledger import queries
 from ledger.governance import queries as governance_queries
-from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner
 from ledger.request import is_blocked
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
 from ledger.state import StateReader, decoded
+from ledger.succession import acting_for
 from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import is_or_acts_for

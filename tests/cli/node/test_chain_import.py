@@ -19,7 +19,7 @@ from client.files import write_atomically
 from client.genesis_file import save_genesis, write_document
 from client.wallets.wallet import save_wallet
 from node.api.routes import blocks as routes
-from node.maintenance import chain_file
+from node.blocks import chain_file
 from node.operator.directory import Directory
 from node.operator.keys import PASSPHRASE, SERVICE_WALLET
 from node.process.disk_space import disk_capacity

@@ -30,9 +30,6 @@ from simulator.run import DecisionViews, Outcome
 from simulator.runtime.filters import Filter
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
-from simulator.upgrade.invariants import ActiveParametersApply, upgrade_invariants
-from simulator.upgrade.releases import Samples
-from simulator.upgrade.run import require_responses
 from storage import formats
 from tests.simulator.seeded_bugs.bug import Bug
 from tests.simulator.seeded_bugs.scripts import (
@@ -42,6 +39,9 @@ from tests.simulator.seeded_bugs.scripts import (
     scripted,
     start_connected,
 )
+from tests.simulator.upgrade.invariants import ActiveParametersApply, upgrade_invariants
+from tests.simulator.upgrade.releases import Samples
+from tests.simulator.upgrade.run import require_responses
 from tests.simulator.upgrades import RELEASES, amended, upgrade
 from tests.support.next_version import installed
 

@@ -12,10 +12,10 @@ from simulator.cluster import Activation
 from simulator.faults.swarm import FaultProfile
 from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
-from simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS, UpgradeCoverageTracker
-from simulator.upgrade.invariants import upgrade_invariants
-from simulator.upgrade.releases import Samples
 from tests.simulator.seeded_bugs.members import add_validator
+from tests.simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS, UpgradeCoverageTracker
+from tests.simulator.upgrade.invariants import upgrade_invariants
+from tests.simulator.upgrade.releases import Samples
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
 from tests.support.next_version import NEW, OLD, STRICTER, installed
 

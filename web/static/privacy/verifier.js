@@ -1,6 +1,6 @@
 /**
  * Verifies receipts and chain exports against a genesis file and a checkpoint, like
- * `chain/receipt.py`, `chain/lineage.py` and `node/maintenance/chain_file.py`. It executes no
+ * `chain/receipt.py`, `chain/lineage.py` and `node/blocks/chain_file.py`. It executes no
  * transactions, and relies on a quorum of validators for senders' signatures and the rules.
  */
 

@@ -20,7 +20,7 @@ from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
 from node.api.routes import blocks as routes
-from node.maintenance.chain_file import ChainReader, export_chain
+from node.blocks.chain_file import ChainReader, export_chain
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import pages
 from tests.node.api.solo import digest_of

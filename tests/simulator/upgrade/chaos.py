@@ -12,7 +12,7 @@ from ledger.schema.consortium import ParametersChange
 from simulator.faults.chaos import Chaos, repair
 from simulator.faults.swarm import FaultProfile
 from simulator.simulation import NotReached, Simulation
-from simulator.upgrade.releases import Samples
+from tests.simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4

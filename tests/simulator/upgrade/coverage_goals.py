@@ -5,8 +5,8 @@ from typing import Final
 from simulator.checks.observers import Observer
 from simulator.runtime.machine import Committed, Machine
 from simulator.simulation import Simulation
-from simulator.upgrade.invariants import is_converted
-from simulator.upgrade.releases import Samples
+from tests.simulator.upgrade.invariants import is_converted
+from tests.simulator.upgrade.releases import Samples
 
 UPGRADE_COVERAGE_GOALS: Final[dict[str, str]] = {
     "mixed": "nodes of the old and the new software version signed one block",

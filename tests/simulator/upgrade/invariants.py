@@ -8,8 +8,8 @@ from chain.transaction import BODY, SIGNED
 from consensus.messages import Message, PrePrepare
 from simulator.checks.invariants import Invariant, quorum_of
 from simulator.runtime.machine import Committed, Machine
-from simulator.upgrade.releases import Samples
 from storage import keyspace
+from tests.simulator.upgrade.releases import Samples
 
 
 class ActivatedWhenReady(Invariant):

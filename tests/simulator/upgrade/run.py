@@ -27,10 +27,10 @@ from simulator.run import (
     run_seed,
 )
 from simulator.simulation import Simulation
-from simulator.upgrade.chaos import UpgradeChaos
-from simulator.upgrade.coverage_goals import UpgradeCoverageTracker
-from simulator.upgrade.invariants import upgrade_invariants
-from simulator.upgrade.releases import Releases, Samples
+from tests.simulator.upgrade.chaos import UpgradeChaos
+from tests.simulator.upgrade.coverage_goals import UpgradeCoverageTracker
+from tests.simulator.upgrade.invariants import upgrade_invariants
+from tests.simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
 """The minimum virtual seconds of fault injection, during which members upgrade and vote. It does

@@ -1,1 +1,0 @@
-"""Simulates software upgrades, rule activations and parameter changes under random faults."""
