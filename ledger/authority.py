@@ -8,14 +8,14 @@ from chain.errors import Rejected
 from chain.transaction import Approval
 from chain.types import PrincipalKind
 from ledger.actions import Action
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
 from ledger.schema.care import ErasureAttest
-from ledger.schema.consortium import StorageDeclare
+from ledger.schema.consortium import DECISION, OrganizationSuspend, StorageDeclare
 from ledger.schema.identity import (
     ORGANIZATION,
     PRINCIPAL,
+    PROXY_KINDS,
     SUSPENSION,
     OrganizationEntry,
     PrincipalEntry,
@@ -110,6 +110,12 @@ def sender_suspended(request: Request) -> bool:
 def is_organization_suspended(state: EntryReader, member: str) -> bool:
     """Returns True if an organization is suspended, which includes all former members."""
     return SUSPENSION.get(state, organization_owner(member)) is not None
+
+
+def was_suspended_since(state: EntryReader, member: str, at_ms: int) -> bool:
+    """Returns True if a vote suspended `member` at or after block time `at_ms`."""
+    suspension = DECISION.get(state, str(OrganizationSuspend.__struct_config__.tag), member)
+    return suspension is not None and at_ms <= suspension.decided_ms
 
 
 def check_may_sign(

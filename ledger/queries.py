@@ -24,7 +24,7 @@ from ledger.schema.identity import (
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION, CategoryEntry, RecordEntry
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, FormerMemberEntry
 from ledger.schema.table import number_bytes
-from ledger.state import EntryReader, StateReader, decoded
+from ledger.state import EntryReader, Overlay, StateReader, decoded
 from ledger.succession import acting_for
 
 
@@ -108,6 +108,18 @@ def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
     """Returns the id of the member whose 16-byte id in state keys is `owner`, or None."""
     found = OWNER.get(decoded(state), owner)
     return None if found is None else found.organization
+
+
+def prefixes_of_others(state: Overlay, member: str) -> tuple[str, ...]:
+    """Returns the GS1 company prefixes of all current members except `member`."""
+    return tuple(
+        [
+            prefix
+            for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION)
+            if other.id != member and FORMER_MEMBER.get(state, organization_owner(other.id)) is None
+            for prefix in other.gs1_prefixes
+        ]
+    )
 
 
 def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:

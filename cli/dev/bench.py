@@ -1,11 +1,17 @@
 """`medlock bench`: benchmarks a temporary network and compares each result with its target."""
 
 import asyncio
+import io
+import os
+from contextlib import closing
 from pathlib import Path
 
 import click
 
+from cli.importing.sending import KEY_BYTES, Sender
+from cli.importing.spool import Spool
 from cli.output import json_option, print_document, print_progress, table
+from client.transport import Transport
 
 
 @click.command()
@@ -60,7 +66,9 @@ def bench(
 
     if resources_to is None:
         varied = [each.read_bytes() for each in bundles]
-        report = asyncio.run(measure(scale, grow_to, items_to, varied, print_progress))
+        report = asyncio.run(
+            measure(scale, grow_to, items_to, varied, _import_folder, print_progress)
+        )
     elif grow_to is None and items_to is None and not bundles:
         report = measure_resources(resources_to, print_progress)
     else:
@@ -84,3 +92,10 @@ def bench(
     print_document(report, text)
     if plots is not None:
         write_plots(report, plots)
+
+
+async def _import_folder(folder: Path, transport: Transport) -> int:
+    with closing(Spool("bench", lambda *_: None)) as spool:
+        spool.load(folder, lambda: None)
+        await Sender(spool, transport, os.urandom(KEY_BYTES), io.BytesIO(), lambda: None).run()
+        return spool.counts["created"]

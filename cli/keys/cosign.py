@@ -27,8 +27,8 @@ from client.wallets.cosigning import (
 )
 from client.wallets.passphrase import read_passphrase
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.schema.consent import ProxyAppoint
+from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.recovery import PatientActivate
 from node.operator.errors import InvalidArgument, VerificationFailed
 

@@ -17,7 +17,7 @@ from cli.session import Session, personal_command
 from client.wallets.passphrase import read_passphrase
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import save_wallet
-from ledger.identity.proxies import PROXY_KINDS
+from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.recovery import RecoveryOpen
 from node.operator.errors import InvalidArgument
 

@@ -37,8 +37,8 @@ from client.wallets.wallet import (
     show_document,
     update_wallet,
 )
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import device_of
+from ledger.schema.identity import PROXY_KINDS
 from node.operator.directory import file_error
 from node.operator.errors import InvalidArgument
 from node.operator.keys import RANDOM_PASSPHRASE

@@ -23,8 +23,9 @@ from client.errors import ApiError
 from client.files import read_bounded, write_atomically
 from client.genesis_file import MemberList, write_document
 from client.verifier import describe_signers, statement, verify_receipt
-from node.blocks.chain_file import CHECKED, READ_BYTES, ChainReader, verify_chain
+from node.blocks.chain_file import READ_BYTES, ChainReader
 from node.maintenance.chain_import import ChainImport
+from node.maintenance.chain_verification import CHECKED, verify_chain
 from node.operator.directory import Directory
 from node.operator.errors import DownloadInterrupted, InvalidArgument, VerificationFailed
 from storage.unfinished import PARTS

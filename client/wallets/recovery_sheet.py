@@ -15,7 +15,7 @@ from chain.errors import InvalidMessage
 from client.crypto.sealing import PrivateKey, check_private_key
 from client.errors import WalletError
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
-from ledger.identity.proxies import PROXY_KINDS
+from ledger.schema.identity import PROXY_KINDS
 
 _HEAD_BYTES: Final = 1 + 16 + 32
 _KEY_BYTES: Final = 1 + 32

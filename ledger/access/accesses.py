@@ -25,7 +25,7 @@ from ledger.access.decision import (
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
 from ledger.identity.persons import links_of
-from ledger.identity.proxies import PROXY_KINDS, check_end, check_registered, require_patient
+from ledger.identity.proxies import check_end, check_registered, require_patient
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
@@ -59,7 +59,7 @@ from ledger.schema.consent import (
     StaffAccessesEntry,
 )
 from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
-from ledger.schema.identity import PRINCIPAL
+from ledger.schema.identity import PRINCIPAL, PROXY_KINDS
 from ledger.schema.policies import policies
 from ledger.state import EntryReader
 

@@ -18,7 +18,7 @@ from chain.codec import Record, Value
 from chain.types import PrincipalKind
 from ledger.authority import treats_patients
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import PROXY_KINDS, covers, is_active
+from ledger.identity.proxies import covers, is_active
 from ledger.ids import (
     counterpart,
     grantee_of,
@@ -31,7 +31,7 @@ from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
-from ledger.schema.identity import OWNER, PRINCIPAL, SUSPENSION
+from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS, SUSPENSION
 from ledger.schema.policies import policies
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader

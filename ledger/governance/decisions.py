@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from chain.codec import Record
 from chain.errors import Rejected
+from ledger.authority import was_suspended_since
 from ledger.request import Request
 from ledger.schema.consortium import (
     DECISION,
@@ -99,12 +100,6 @@ def is_void(state: EntryReader, vote: VoteEntry) -> bool:
     """Returns True if a vote on a proposal no longer counts, because the member that cast it has
     been suspended since. Reinstatement does not restore the vote: its key may have been stolen."""
     return was_suspended_since(state, vote.organization, vote.voted_ms)
-
-
-def was_suspended_since(state: EntryReader, member: str, at_ms: int) -> bool:
-    """Returns True if a vote suspended `member` at or after block time `at_ms`."""
-    suspension = DECISION.get(state, _tag(OrganizationSuspend), member)
-    return suspension is not None and at_ms <= suspension.decided_ms
 
 
 def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:

@@ -10,7 +10,7 @@ from ledger.governance.rates import RATES
 from ledger.identity.principals import check_unused
 from ledger.identity.rekeying import check_key_unused, install_key
 from ledger.ids import organization_owner
-from ledger.queries import highest_parameters_in
+from ledger.queries import highest_parameters_in, prefixes_of_others
 from ledger.request import Request, generation_of
 from ledger.schema.consortium import (
     RECENT_ACTIONS,
@@ -36,7 +36,6 @@ from ledger.schema.identity import (
     ValidKey,
 )
 from ledger.schema.recovery import KEY_CHANGE, KeyChangeEntry
-from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import Overlay
 
 
@@ -69,18 +68,6 @@ def check_prefixes(state: Overlay, member: str, prefixes: tuple[str, ...], field
     """Rejects GS1 company prefixes that overlap each other or those of another current member."""
     if prefixes_overlap((*prefixes_of_others(state, member), *prefixes)):
         raise Rejected("organization.prefixes_overlap", f"{field}.gs1_prefixes")
-
-
-def prefixes_of_others(state: Overlay, member: str) -> tuple[str, ...]:
-    """Returns the GS1 company prefixes of all current members except `member`."""
-    return tuple(
-        [
-            prefix
-            for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION)
-            if other.id != member and FORMER_MEMBER.get(state, organization_owner(other.id)) is None
-            for prefix in other.gs1_prefixes
-        ]
-    )
 
 
 def set_prefixes(state: Overlay, subject: OrganizationPrefixes) -> None:

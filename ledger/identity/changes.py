@@ -14,8 +14,13 @@ from chain.genesis import TESTNET_PARAMETERS
 from chain.types import MILLISECONDS_MAX
 from ledger.access.consents import copy_denials, denials
 from ledger.access.decision import Actor, is_suspended
-from ledger.authority import PRIVACY_OFFICER_KINDS, may_review, organization_of, treats_patients
-from ledger.governance.decisions import was_suspended_since
+from ledger.authority import (
+    PRIVACY_OFFICER_KINDS,
+    may_review,
+    organization_of,
+    treats_patients,
+    was_suspended_since,
+)
 from ledger.identity import persons, recoveries
 from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hospital
 from ledger.identity.proxies import check_registered, is_active

@@ -6,7 +6,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import PrincipalKind
 from ledger.identity.principals import check_new
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -20,11 +19,9 @@ from ledger.schema.consent import (
     ProxyRevoke,
 )
 from ledger.schema.fields import Categories, Permission
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.identity import PRINCIPAL, PROXY_KINDS, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
-PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
-"""The kinds of principal that can be appointed as proxies. Staff cannot be."""
 PROVISIONAL_GRANTS_MAX: Final = 32
 """The maximum number of consents and proxies that a patient can add while their first keys are
 provisional. The limit lets a single action revoke all of them if those keys are withdrawn."""

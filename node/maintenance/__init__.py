@@ -1,1 +1,1 @@
-"""Exports, imports and inspects a node's chain."""
+"""Verifies, imports and inspects a node's chain."""

@@ -16,7 +16,8 @@ from chain.merkle import MerkleTree
 from chain.transaction import SIGNED, merkle_leaf
 from chain.validators import ValidatorSet
 from node.assembly import begin_chain
-from node.blocks.chain_file import ChainEntry, ChainReader, execute_export, export_frames
+from node.blocks.chain_file import ChainEntry, ChainReader, export_frames
+from node.maintenance.chain_verification import execute_export
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, describe_invalid
 from node.operator.errors import ChainExists, DiskFull, VerificationFailed

@@ -1,25 +1,21 @@
 """Measures the FHIR gateway: bundle writes at one hospital and consented reads at another."""
 
 import asyncio
-import io
 import json
 import os
 import re
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from uuid import uuid4
 
 from chain.keys import Suite
-from cli.importing.sending import Sender
-from cli.importing.spool import Spool
 from client.api import Client
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import Recipient
@@ -33,6 +29,8 @@ from testnet.network import operating
 from testnet.patients import PEOPLE, records_of, reference
 from testnet.state import Testnet
 
+Importer: TypeAlias = Callable[[Path, Transport], Awaitable[int]]
+"""Imports a folder as `medlock fhir import` does, and returns the number of resources created."""
 BUNDLE_RESOURCES: Final = 70
 """The resources in each benchmark bundle: one patient and their observations."""
 CONCURRENT_BUNDLES: Final = 4
@@ -60,18 +58,16 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: Sequence[bytes
         return resources / (time.perf_counter() - started)
 
 
-async def imported_per_s(testnet: Testnet, member: str, patients: int) -> float:
+async def imported_per_s(testnet: Testnet, member: str, patients: int, importer: Importer) -> float:
     """Imports NDJSON files with generated data for `patients` patients at `member`. Returns the
     resources imported per second, including the time to read and sort the files."""
-    spool = Spool("bench", lambda *_: None)
-    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder, closing(spool):
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
         _write_export(Path(folder), patients)
         async with operating(testnet, member, WAIT_S) as transport:
             started = time.perf_counter()
-            spool.load(Path(folder), lambda: None)
-            await Sender(spool, transport, os.urandom(32), io.BytesIO(), lambda: None).run()
+            created = await importer(Path(folder), transport)
             taken_s = time.perf_counter() - started
-    assert spool.counts["created"] == patients * BUNDLE_RESOURCES, "resources were rejected"
+    assert created == patients * BUNDLE_RESOURCES, "resources were rejected"
     return patients * BUNDLE_RESOURCES / taken_s
 
 

@@ -15,6 +15,7 @@ from testnet.bench.decision import CONSENTS_ALL, decision_ms
 from testnet.bench.export import allow_export, exported_per_s
 from testnet.bench.gateway import (
     BUNDLE_RESOURCES,
+    Importer,
     consented_read_ms,
     imported_per_s,
     resources_per_s,
@@ -127,6 +128,7 @@ async def measure(
     grow_to: int | None,
     items_to: int | None,
     bundles: Sequence[bytes],
+    importer: Importer,
     progress: Progress,
 ) -> dict[str, Any]:
     """Runs the benchmarks and returns the report.
@@ -147,7 +149,7 @@ async def measure(
             is_native = bool((await status_of(testnet, AUTHOR)).get("native_library"))
             aim, author = TRANSACTIONS_PER_KV[is_native], await open_author(testnet, AUTHOR)
             figures += await _latency(testnet, author, scale, progress)
-            figures += await _gateway(testnet, scale, progress)
+            figures += await _gateway(testnet, scale, importer, progress)
             figures += await _export(testnet, progress)
             figures += await _hl7v2(testnet, scale, progress)
             figures += await _throughput(testnet, author, scale, aim, progress)
@@ -190,7 +192,9 @@ async def _latency(
     ]
 
 
-async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
+async def _gateway(
+    testnet: Testnet, scale: float, importer: Importer, progress: Progress
+) -> list[Figure]:
     progress("measuring access decisions and consented reads through the FHIR gateway")
     decided = await asyncio.to_thread(decision_ms)
     with VerificationMeter() as meter:
@@ -201,7 +205,7 @@ async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[F
         written = await resources_per_s(testnet, AUTHOR, bundles)
     progress("measuring an import of the same data")
     with VerificationMeter() as importing:
-        imported = await imported_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
+        imported = await imported_per_s(testnet, AUTHOR, max(8, int(40 * scale)), importer)
     return [
         _time(f"decision with {CONSENTS_ALL:,} consents", decided, meter, DECISION_V),
         *(

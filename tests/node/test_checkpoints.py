@@ -11,7 +11,7 @@ from client.genesis_file import MemberList
 from client.verifier import NotVerified, verify_receipt
 from node.assembly import assemble
 from node.backend import NotReady
-from node.blocks.chain_file import verify_chain
+from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import InvalidCheckpoint, VerificationFailed
 from node.validators.sets import check_store
 from simulator.simulation import Simulation

@@ -31,9 +31,10 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.identity import VALIDATOR_SET
 from node.blocks import engine as node_engine
-from node.blocks.chain_file import ChainEntry, verify_chain
+from node.blocks.chain_file import ChainEntry
 from node.blocks.execution import Executor, InvalidBlock
 from node.blocks.receipts import ReceiptWriter
+from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import (
     InvalidStatement,
     OperatorError,

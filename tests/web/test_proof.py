@@ -17,7 +17,7 @@ from chain.errors import InvalidMessage
 from chain.lineage import Checkpoint
 from chain.receipt import RECEIPT, verify_receipt
 from client.genesis_file import MemberList
-from node.blocks.chain_file import verify_chain
+from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import announcement, vote, votes_of
 from tests.ledger.harness import key

@@ -9,7 +9,7 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.governance.organizations import prefixes_of_others
+from ledger.queries import prefixes_of_others
 from ledger.schema.goods import (
     EMPTIED,
     HOLDING,

@@ -13,8 +13,8 @@ from aiohttp import web
 
 from client.wire import ASSERTION_TYPE
 from ledger import queries
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import grantee_of, owner_of
+from ledger.schema.identity import PROXY_KINDS
 from ledger.state import decoded
 from ledger.succession import former_member
 from node.api.auth import assertions

@@ -11,12 +11,12 @@ from typing import Final
 
 from ledger.access.care_relationships import may_know_of
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import PROXY_KINDS, covers, is_active
+from ledger.identity.proxies import covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
 from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER
-from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, PRINCIPAL, REKEYINGS
+from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, PRINCIPAL, PROXY_KINDS, REKEYINGS
 from ledger.schema.record import EPOCH, SCOPE
 from ledger.state import decoded
 from node.api.auth.access import Scope

@@ -16,11 +16,10 @@ from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee
 from ledger.access.consents import overriding
 from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import grantee_of, logged_ms, owner_of
 from ledger.schema.consent import CONSENT, AccessEntry, ConsentEntry
 from ledger.schema.fields import ALWAYS, Period, Purpose
-from ledger.schema.identity import OWNER
+from ledger.schema.identity import OWNER, PROXY_KINDS
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import check_owner, may_see

@@ -18,10 +18,10 @@ from client.models.paging import Page
 from client.wallets.wallet import card_code
 from ledger import queries
 from ledger.governance import queries as governance_queries
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner
 from ledger.request import is_blocked
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
+from ledger.schema.identity import PROXY_KINDS
 from ledger.state import StateReader, decoded
 from ledger.succession import acting_for
 from ledger.supply.queries import items

@@ -22,7 +22,7 @@ from aiohttp import web
 from chain.block import Header
 from chain.document import to_document
 from client.models.blocks import GoodsAlertEvent, PatientAlertEvent, TransactionPosition
-from ledger.identity.proxies import PROXY_KINDS
+from ledger.schema.identity import PROXY_KINDS
 from ledger.state import StateReader
 from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import acts_for

@@ -21,11 +21,11 @@ from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
 from ledger.schema.fields import Permission
+from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.identity_change import (
     CHANGE_CURSOR_BYTES,
     IDENTITY_CHANGE,

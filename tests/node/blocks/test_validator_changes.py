@@ -13,9 +13,9 @@ from chain.validators import ValidatorSet
 from ledger.prepare import prepare
 from node.api.routes.blocks import _block
 from node.blocks.admission import Admitted
-from node.blocks.chain_file import verify_chain
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Entry
+from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import (
     admission,

@@ -4,9 +4,9 @@ import { hex, random } from "./bytes.js";
 import { publicKey } from "./crypto.js";
 import { encryptionKey } from "./hpke.js";
 import { Problem } from "./problems.js";
-import { Session } from "./session.js";
 import { newPrivateKey } from "./wallet.js";
 /** @import {EncryptionKey} from "./hpke.js" */
+/** @import {Session} from "./session.js" */
 /** @import {Wallet} from "./wallet.js" */
 
 /** @typedef {{id: string, kind: string, signing_key: string, encryption_key: EncryptionKey}} Card */
@@ -71,13 +71,12 @@ export async function replaceKeptKeys(session) {
 }
 
 /**
- * Switches to pending keys if the ledger has accepted them. Returns whether it did.
- * @param {Session} session
+ * Returns `wallet` with the pending keys that the ledger has accepted, or null if there are none.
+ * @param {Wallet} wallet @param {(trial: Wallet) => Session} signIn
  */
-export async function settle(session) {
-  const { wallet, network, store } = session;
+export async function settle(wallet, signIn) {
   for (const signingSeed of wallet.pendingSeeds) {
-    const trial = new Session(network, { ...wallet, signingSeed, pendingSeeds: [] });
+    const trial = signIn({ ...wallet, signingSeed, pendingSeeds: [] });
     const found = await trial.get(`/v1/principals/${wallet.principal}`).catch((error) => {
       if (error.code !== "auth.not_verified") throw error;
     });
@@ -89,9 +88,7 @@ export async function settle(session) {
       else encryptionKeys.push(key);
     }
     const pendingSeeds = wallet.pendingSeeds.filter((seed) => seed !== signingSeed);
-    session.wallet = { ...wallet, signingSeed, encryptionKeys, pendingSeeds };
-    await store?.save(session.wallet);
-    return true;
+    return { ...wallet, signingSeed, encryptionKeys, pendingSeeds };
   }
-  return false;
+  return null;
 }

@@ -209,7 +209,10 @@ export class Session {
       if (!isRefused || !this.wallet.pendingSeeds.length) throw error;
       // A key replacement was interrupted and may have taken effect.
       const { settle } = await import("./key-replacement.js");
-      if (!(await settle(this))) throw error;
+      const settled = await settle(this.wallet, (trial) => new Session(this.network, trial));
+      if (!settled) throw error;
+      this.wallet = settled;
+      await this.store?.save(settled);
       return this.#askToken();
     }
   }

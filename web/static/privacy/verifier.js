@@ -1,7 +1,7 @@
 /**
  * Verifies receipts and chain exports against a genesis file and a checkpoint, like
- * `chain/receipt.py`, `chain/lineage.py` and `node/blocks/chain_file.py`. It executes no
- * transactions, and relies on a quorum of validators for senders' signatures and the rules.
+ * `chain/receipt.py`, `chain/lineage.py` and `node/maintenance/chain_verification.py`. It executes
+ * no transactions, and relies on a quorum of validators for senders' signatures and the rules.
  */
 
 import { toFields } from "../lib/actions.js";
