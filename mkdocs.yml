@@ -38,7 +38,7 @@ nav:
       - Supply chain tutorial: supply.md
       - python-api.md
   - Guides:
-      - Operators: [operating.md, runbooks.md, membership.md, gateway.md, regions.md]
+      - Operators: [operating.md, runbooks.md, hardening.md, membership.md, gateway.md, regions.md]
       - Administrators: [keys.md, sign-in.md]
       - Integrators:
           - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-bulk.md]
@@ -49,7 +49,9 @@ nav:
       - Patients and staff: [web-app.md]
   - Concepts:
       - privacy.md
+      - compliance.md
       - security.md
+      - guarantees.md
       - reliability.md
       - performance.md
       - glossary.md
@@ -59,6 +61,7 @@ nav:
       - reference/errors.md
       - reference/actions.md
       - reference/state.md
+      - reference/evidence.md
       - changelog.md
   - Internals:
       - ARCHITECTURE.md

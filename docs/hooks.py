@@ -3,6 +3,7 @@
 import ast
 import inspect
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
@@ -28,11 +29,18 @@ LINKS: Final = {
     "](docs/": "](",
 }
 """Links that work in the repository, and their equivalents on the site."""
+NUMBERED_PAGES: Final = ("guarantees.md", "hardening.md", "privacy.md", "compliance.md")
+NUMBER: Final = r"\b[GLHPC][1-9]\d*\b"
+LABEL: Final = re.compile(rf"\*\*({NUMBER})\*\*")
+"""The number at the start of a statement."""
+_MARKED_TEST: Final = re.compile(
+    r"^@pytest\.mark\.guarantee\((.*?)\).*?^(?:async )?def (\w+)", re.MULTILINE | re.DOTALL
+)
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Adds the generated pages to the site."""
-    for page in (commands, settings, errors, actions, state):
+    for page in (commands, settings, errors, actions, state, evidence):
         text = "\n\n".join(page())
         files.append(File.generated(config, f"reference/{page.__name__}.md", content=text))
     for name in ("SECURITY.md", "CHANGELOG.md"):
@@ -41,11 +49,10 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, **_: object) -> str:
-    """Rewrites repository links for the site, and collapses table cells that list test names."""
+    """Rewrites repository links for the site, and links each numbered statement to its tests."""
     for in_repository, on_site in LINKS.items():
         markdown = markdown.replace(in_repository, on_site)
-    collapsed = r"| <details><summary>Tests</summary>\1</details> |"
-    return re.sub(r"\| (`tests/[^|]*::[^|]*) \|$", collapsed, markdown, flags=re.MULTILINE)
+    return LABEL.sub(r'<a id="\1"></a>[**\1**](reference/evidence.md#\1)', markdown)
 
 
 def table(titles: str, rows: Iterable[Iterable[object]]) -> str:
@@ -124,3 +131,25 @@ def state() -> Iterator[str]:
         for name, t in TABLES.items()
     )
     yield table("Prefix | Parts | Description", sorted(rows))
+
+
+def evidence() -> Iterator[str]:
+    yield "# Evidence"
+    yield "These tests check each numbered statement. Run one with `scripts/test all FILE::NAME`."
+    tests = marked_tests()
+    for page in NUMBERED_PAGES:
+        title, _, text = (ROOT / "docs" / page).read_text("utf-8").partition("\n")
+        yield f"#{title}"
+        for number in LABEL.findall(text):
+            yield f'#### <a id="{number}"></a>[{number}](../{page}#{number})'
+            yield "\n".join(f"- `{test}`" for test in tests[number])
+
+
+def marked_tests() -> dict[str, list[str]]:
+    """Returns the IDs of the tests for each number. Collecting them with pytest is much slower."""
+    tests = defaultdict(list)
+    for path in sorted(ROOT.glob("tests/**/test_*.py")):
+        for arguments, name in _MARKED_TEST.findall(path.read_text("utf-8")):
+            for number in re.findall(r"\w+", arguments):
+                tests[number].append(f"{path.relative_to(ROOT)}::{name}")
+    return dict(tests)

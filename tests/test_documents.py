@@ -1,4 +1,4 @@
-"""The documentation builds, and the files and tests that it names exist."""
+"""The documentation builds, the files that it names exist, and its guarantees have tests."""
 
 import os
 import re
@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+
+from docs.hooks import LABEL, NUMBER, NUMBERED_PAGES, marked_tests
 
 ROOT: Final = Path(__file__).parents[1]
 DOCUMENTS: Final = sorted(
@@ -34,26 +36,40 @@ def test_named_files_and_tests_exist(document: Path) -> None:
     assert not missing
 
 
-def test_every_privacy_guarantee_names_a_test() -> None:
-    """Naming a file is not enough, because the file can outlive the relevant test."""
-    page = (ROOT / "docs" / "privacy.md").read_text()
-    tables = re.findall(r"(?:^\|.*\n)+", page, re.MULTILINE)
+def test_pages_are_short_enough_to_read() -> None:
+    sizes = {str(document): (ROOT / document).stat().st_size for document in DOCUMENTS}
+    assert sizes["SECURITY.md"] < 8_000, "move details to docs/guarantees.md"
+    assert not [name for name in sizes if sizes[name] > 40_000], "split these pages by subject"
+
+
+def read(*pages: str) -> str:
+    return "\n".join((ROOT / "docs" / page).read_text("utf-8") for page in pages)
+
+
+@pytest.mark.guarantee("C24")
+def test_every_number_has_one_statement_and_a_test() -> None:
+    numbers, tests = LABEL.findall(read(*NUMBERED_PAGES)), marked_tests()
+    assert set(numbers) == set(tests)
+    assert [number for number in numbers if numbers.count(number) > 1] == []
+    assert [test for each in tests.values() for test in each if "::test_" not in test] == []
+    assert set(re.findall(NUMBER, read("../SECURITY.md"))) <= set(numbers)
+
+
+def test_every_privacy_guarantee_has_a_number() -> None:
+    tables = re.findall(r"(?:^\|.*\n)+", read("privacy.md", "compliance.md"), re.MULTILINE)
     rows = [row for table in tables for row in table.splitlines()[2:]]
     assert len(rows) > 40
-    named = {row: _PATH.findall(row.split("|")[-2]) for row in rows}
-    assert [row for row, tests in named.items() if not tests] == []
-    assert [
-        path for tests in named.values() for path, name in tests if not name.startswith("test_")
-    ] == []
+    assert [row for row in rows if not LABEL.search(row)] == []
 
 
-def test_every_security_statement_about_validators_and_stolen_keys_names_a_test() -> None:
-    statements = re.split(r"\n\n|\n- ", (ROOT / "SECURITY.md").read_text())
+def test_every_guarantee_and_statement_about_validators_or_stolen_keys_has_a_number() -> None:
+    text = read("guarantees.md", "hardening.md")
+    guarantees = text.split("\n## Guarantees\n")[1].split("\n## ")[0].split("\n- ")[1:]
+    statements = re.split(r"\n\n|\n- ", text)
     topics = re.compile(r"validator|quorum|former|stolen|thief|attacker|vote record", re.IGNORECASE)
     relevant = [each for each in statements if topics.search(each) and not each.startswith("#")]
-    assert len(relevant) > 10
-    named = {each: [name for _, name in _PATH.findall(each)] for each in relevant}
-    assert [each for each in named if not any(it.startswith("test_") for it in named[each])] == []
+    assert min(len(guarantees), len(relevant)) > 10
+    assert [each for each in guarantees + relevant if not LABEL.search(each)] == []
 
 
 @pytest.mark.slow
@@ -72,6 +88,7 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         "settings": "api.public_url",
         "errors": "supply.not_custodian",
         "actions": "record.put",
+        "evidence": "test_receipts.py::test_a_receipt_verifies_offline",
         "state": "shipment-due/",
     }.items():
         assert text in (tmp_path / "reference" / page / "index.html").read_text("utf-8")

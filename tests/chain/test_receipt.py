@@ -31,6 +31,7 @@ FLIPS = (1, 2, 3, 4, 8, 16, 32, 64, 128, 255)
 """Masks that flip each single bit, two bits, and all bits of a byte."""
 
 
+@pytest.mark.guarantee("C6", "C7", "C14")
 def test_changing_any_byte_invalidates_a_receipt(harness: Harness) -> None:
     raw = RECEIPT.encode(harness.receipt())
     for place in range(len(raw)):
@@ -41,6 +42,7 @@ def test_changing_any_byte_invalidates_a_receipt(harness: Harness) -> None:
                 verify_receipt(RECEIPT.decode(bytes(bent)), harness.genesis)
 
 
+@pytest.mark.guarantee("C7")
 def test_rejects_a_certificate_without_a_quorum(harness: Harness) -> None:
     receipt = harness.receipt(signers=NAMES[:2])
     assert refused(lambda: verify_receipt(receipt, harness.genesis)) == "certificate.no_quorum"
@@ -67,6 +69,7 @@ def test_rejects_a_receipt_from_another_consortium(harness: Harness) -> None:
     assert code == "certificate.wrong_signature"
 
 
+@pytest.mark.guarantee("L3")
 def test_trusted_block_rules_out_other_histories(harness: Harness) -> None:
     receipt = harness.receipt()
     block_hash = receipt.header.hash
@@ -114,6 +117,7 @@ def test_rejects_a_receipt_without_its_lineage(harness: Harness) -> None:
     assert code == "lineage.other_validators"
 
 
+@pytest.mark.guarantee("G11")
 def test_the_largest_lineage_fits_the_size_limits_of_proofs(harness: Harness) -> None:
     name, most, receipt = "n" * 32, 2**63 - 1, harness.receipt()
     header = msgspec.structs.replace(

@@ -132,6 +132,7 @@ async def harness(consortium: Consortium, ledger: Ledger, rng: Random) -> AsyncI
 ALL = ("hospital-a", "hospital-b", "wholesaler")
 
 
+@pytest.mark.guarantee("P67", "P68")
 async def test_all_members_can_decrypt_consortium_events(harness: Harness) -> None:
     event = observed()
     done, _ = await harness.captured(event, "consortium", *ALL)
@@ -143,6 +144,7 @@ async def test_all_members_can_decrypt_consortium_events(harness: Harness) -> No
         assert (document, differs) == (standalone(event)[1], ())
 
 
+@pytest.mark.guarantee("P68")
 async def test_only_parties_can_decrypt_and_recognize_private_events(harness: Harness) -> None:
     done, key = await harness.captured(observed(), "parties", "hospital-a", "wholesaler")
     assert (await harness.opened(1, "wholesaler"))[1] == ()
@@ -154,12 +156,14 @@ async def test_only_parties_can_decrypt_and_recognize_private_events(harness: Ha
     assert event_key(done.id, other) != done.key, "the event key depends on the category key"
 
 
+@pytest.mark.guarantee("P67")
 def test_the_manufacturer_is_a_party_to_events_about_its_products() -> None:
     event = observed(epcList=["https://id.gs1.org/01/09521141012345/21/1"])
     manufacturers = {"09521141012345": "manufacturer", "04012345666663": "competitor"}
     assert readers_of(event, "hospital-a", {}, manufacturers) == ("hospital-a", "manufacturer")
 
 
+@pytest.mark.guarantee("P69", "P73")
 async def test_facts_and_readers_are_public_for_every_visibility(
     harness: Harness,
 ) -> None:

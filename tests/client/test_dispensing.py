@@ -1,5 +1,7 @@
 """The tag on a dispensed pack identifies the patient to the dispensing site, and to nobody else."""
 
+import pytest
+
 from chain.keys import Suite
 from client.crypto.sealing import new_private_key
 from client.dispensing import TAG_BYTES, patient_of, tag_keys, tag_of
@@ -20,6 +22,7 @@ def test_site_finds_its_patient_even_after_key_replacement() -> None:
     assert patient_of(site(b"n" * 32, b"o" * 32), tag, "urn:uuid:1", PATIENTS) == "patient 7"
 
 
+@pytest.mark.guarantee("P25")
 def test_other_sites_cannot_resolve_a_tag() -> None:
     (ours,), theirs = site(b"o" * 32), site(b"t" * 32)
     tag = tag_of(ours, "patient 7", "urn:uuid:1")
@@ -27,6 +30,7 @@ def test_other_sites_cannot_resolve_a_tag() -> None:
     assert patient_of((ours,), tag, "urn:uuid:1", PATIENTS[:7]) is None
 
 
+@pytest.mark.guarantee("P25")
 def test_tags_of_one_patient_are_unlinkable() -> None:
     (key,) = site(b"o" * 32)
     first, second = (tag_of(key, "patient 7", each) for each in ("urn:uuid:1", "urn:uuid:2"))

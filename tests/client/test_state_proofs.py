@@ -202,6 +202,7 @@ async def test_rejects_any_altered_field_of_the_response(
             await api.state(KEY, proofs.harness.genesis)
 
 
+@pytest.mark.guarantee("G8")
 @pytest.mark.parametrize(
     ("height", "changes", "code"),
     [(5, False, None), (5, True, "checkpoint.contradicted"), (9, False, "checkpoint.later")],

@@ -262,6 +262,7 @@ def test_r17_node_with_a_wiped_vote_record_abstains_until_safe() -> None:
     cluster.run_until_committed(b"x", within=10)
 
 
+@pytest.mark.guarantee("G1", "H2")
 def test_r18_twins_are_safe_up_to_f_and_fork_above_it() -> None:
     for seed in range(10):
         cluster = Cluster(4, seed=seed, twins=("a",))

@@ -520,6 +520,7 @@ class Insider(RuleBasedStateMachine):
             self.runner.run(self.scenario.stack.aclose())
 
 
+@pytest.mark.guarantee("G16")
 @pytest.mark.parametrize(
     ("role", "stance"), CASES, ids=["-".join((str(role), *stance)) for role, stance in CASES]
 )

@@ -289,6 +289,7 @@ async def check_restored(pair: Pair, path: Path, ages: tuple[str | None, ...]) -
         assert not gateway.failures, ages
 
 
+@pytest.mark.guarantee("L6", "P35")
 @pytest.mark.parametrize(
     "combinations",
     [
@@ -304,6 +305,7 @@ async def test_parts_of_any_age_end_like_an_untouched_node(
         await check_restored(pair, tmp_path, ages)
 
 
+@pytest.mark.guarantee("P64")
 @pytest.mark.long
 async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -338,6 +340,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gateway.records.erasure.DECLARE_POLL_S", 0.02)
 
 
+@pytest.mark.guarantee("L7")
 @pytest.mark.long
 @pytest.mark.usefixtures("quick")
 @pytest.mark.parametrize("earlier", [None, "https://former.example/documents"])
@@ -370,6 +373,7 @@ async def test_node_from_before_its_object_store_attests_nothing_until_that_is_d
         assert not pair.warning("erasure.withheld")
 
 
+@pytest.mark.guarantee("L7")
 @pytest.mark.long
 @pytest.mark.usefixtures("quick")
 @pytest.mark.parametrize("place", ["attachments/", "unnamed_objects"])
@@ -402,6 +406,7 @@ async def test_nothing_is_attested_while_the_node_has_content_of_lost_blocks(
         await pair.settle(gateway)
 
 
+@pytest.mark.guarantee("L7")
 @pytest.mark.long
 @pytest.mark.usefixtures("quick")
 async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_deleted(
@@ -421,6 +426,7 @@ async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_d
         assert patient.contents.keys().isdisjoint(bucket.objects)
 
 
+@pytest.mark.guarantee("L8")
 @pytest.mark.long
 @pytest.mark.usefixtures("quick")
 async def test_objects_that_appear_under_a_running_node_hold_back_its_next_attestation(

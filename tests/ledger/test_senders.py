@@ -179,6 +179,7 @@ def test_every_action_has_a_row(accepted: list[Accepted]) -> None:
     )
 
 
+@pytest.mark.guarantee("G27")
 def test_accepted_senders_are_unchanged(
     accepted: list[Accepted], request: pytest.FixtureRequest
 ) -> None:
@@ -343,6 +344,7 @@ def test_enrolled_service_cannot_act_as_the_gateway(accepted: list[Accepted]) ->
                 assert ACCESS.decode(raw).deferred is None, each.example
 
 
+@pytest.mark.guarantee("G27")
 def test_only_the_gateway_names_another_actor() -> None:
     harness = EdgeCaseHarness()
     harness.apply(harness.run_until_example(founding(harness)))
@@ -361,6 +363,7 @@ def test_only_the_gateway_names_another_actor() -> None:
     assert {"record.put", "record.amend", "access.log", "patient.merge"} <= tried
 
 
+@pytest.mark.guarantee("G27")
 def test_leased_key_sets_no_key_for_its_organization(accepted: list[Accepted]) -> None:
     leased = [each for each in accepted if each.sender.leased]
     assert leased

@@ -34,6 +34,7 @@ def test_genuine_history_agrees_with_each_of_its_checkpoints(real: History) -> N
     assert not verify_chain(real.export(), GENESIS, bool, checkpoint=checkpoint).replaced
 
 
+@pytest.mark.guarantee("G8", "L3")
 @pytest.mark.parametrize("script", FORGERIES)
 def test_checkpoint_exposes_a_history_signed_with_replaced_keys(
     real: History, script: str, tmp_path_factory: pytest.TempPathFactory
@@ -117,6 +118,7 @@ def forgers() -> Iterator[Simulation]:
         yield simulation
 
 
+@pytest.mark.guarantee("G8")
 @pytest.mark.parametrize("is_late", [False, True], ids=["by their votes", "by syncing"])
 def test_node_with_a_checkpoint_does_not_follow_former_validators(
     forgers: Simulation, *, is_late: bool
@@ -144,6 +146,7 @@ def test_node_does_not_start_if_its_store_contradicts_the_checkpoint(forgers: Si
         )
 
 
+@pytest.mark.guarantee("L3")
 def test_node_that_synced_a_forged_block_never_becomes_ready() -> None:
     with Simulation(4) as real:
         real.start()

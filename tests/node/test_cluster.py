@@ -104,6 +104,7 @@ async def test_half_of_a_network_commits_nothing_and_explains_why(tmp_path: Path
         assert len(four.tips()) == 1
 
 
+@pytest.mark.guarantee("C13")
 async def test_three_nodes_continue_and_the_fourth_catches_up(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         for other in NAMES[:3]:
@@ -134,6 +135,7 @@ async def test_full_restart_loses_nothing_acknowledged(tmp_path: Path) -> None:
         assert await backend.committed(await backend.submit(four.transaction(), ()), 10)
 
 
+@pytest.mark.guarantee("H3")
 async def test_a_node_without_its_vote_record_abstains_and_then_votes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-a"].backend
@@ -183,6 +185,7 @@ async def test_override_is_logged_with_the_longest_operator_name(
     assert any(each.startswith(f"{operator} allowed this node to vote") for each in logged)
 
 
+@pytest.mark.guarantee("H3")
 async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         backend = four.nodes["hospital-a"].backend

@@ -42,6 +42,7 @@ def accused(four: Cluster, name: str) -> list[str]:
     return found
 
 
+@pytest.mark.guarantee("C23")
 async def test_equivocation_is_shared_with_all_nodes_and_persisted(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         await four.stop("hospital-b")

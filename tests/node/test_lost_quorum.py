@@ -124,6 +124,7 @@ def reasons(network: Simulation, name: str) -> dict[str, str]:
     return {it.code: it.cause for it in network.machines[name].process.node.health.reasons()}
 
 
+@pytest.mark.guarantee("G9")
 def test_survivors_commit_and_decide_proposals_again(network: Simulation) -> None:
     lose(network)
     network.submit("b")  # Both survivors vote at the height that the statement then fills.
@@ -153,6 +154,7 @@ def test_survivors_commit_and_decide_proposals_again(network: Simulation) -> Non
     assert (counted.voters, counted.needed) == (3, 3), "a reinstated member counts again"
 
 
+@pytest.mark.guarantee("G9")
 @pytest.mark.parametrize("changes_validators", [False, True])
 def test_block_that_only_a_lost_validator_committed_is_adopted(
     network: Simulation, *, changes_validators: bool
@@ -205,6 +207,7 @@ def test_block_that_only_a_lost_validator_committed_is_adopted(
     assert not reasons(network, "a")
 
 
+@pytest.mark.guarantee("G9")
 @pytest.mark.parametrize("seed", range(4))
 def test_loss_at_any_moment_keeps_every_acknowledged_transaction(seed: int) -> None:
     n = (4, 7)[seed % 2]
@@ -283,6 +286,7 @@ def test_suspended_member_cannot_sign(tmp_path: Path) -> None:
         recover(chain, "hospital-a", "wholesaler")
 
 
+@pytest.mark.guarantee("L4")
 def test_refuses_while_the_declaration_is_visibly_false(network: Simulation) -> None:
     lose(network, "d")
     with pytest.raises(RecoveryRefused, match="can reach a quorum: a, b, c"):
@@ -302,6 +306,7 @@ def test_refuses_while_the_declaration_is_visibly_false(network: Simulation) -> 
         check(network, "a", early)
 
 
+@pytest.mark.guarantee("L4")
 @pytest.mark.parametrize(
     ("lost", "cause"), [("votes", "is missing"), ("data", "voted at height 2")]
 )
@@ -316,6 +321,7 @@ def test_survivor_that_cannot_know_what_it_prepared_does_not_sign(
         statement_of(network, "a")
 
 
+@pytest.mark.guarantee("G9")
 def test_forged_or_weak_statement_changes_nothing(network: Simulation) -> None:
     lose(network)
     good, half = statement_of(network), statement_of(network, "a")
@@ -401,6 +407,7 @@ def test_executor_checks_the_statement_itself(network: Simulation) -> None:
         replay("ab")
 
 
+@pytest.mark.guarantee("G9")
 def test_node_never_accepts_the_statement_from_the_network(network: Simulation) -> None:
     lose(network)
     statement = statement_of(network)
@@ -424,6 +431,7 @@ def test_node_never_accepts_the_statement_from_the_network(network: Simulation) 
     assert network.machines["c"].process.node.engine.replica.phase == "observing"
 
 
+@pytest.mark.guarantee("G9")
 def test_one_signer_cannot_hide_a_second_statement_in_the_file(network: Simulation) -> None:
     """One of two survivors is half of them. A hidden statement would let it replace the other."""
     lose(network)
@@ -446,6 +454,7 @@ def test_one_signer_cannot_hide_a_second_statement_in_the_file(network: Simulati
             sign(network, "a", draft)
 
 
+@pytest.mark.guarantee("G9")
 def test_ordinary_checkpoint_cannot_vouch_for_a_later_recovery(tmp_path: Path) -> None:
     """Its block hash, which operators compare, would not reveal the statement."""
     chain = Chain(tmp_path)
@@ -470,6 +479,7 @@ def test_ordinary_checkpoint_cannot_vouch_for_a_later_recovery(tmp_path: Path) -
             replace(later, recoveries=forged).verify(GENESIS)
 
 
+@pytest.mark.guarantee("L4")
 def test_statement_does_not_stop_a_quorum_that_has_not_installed_it(network: Simulation) -> None:
     """Anyone who has a statement that its signers have abandoned can send its block to a node."""
     checkpoint = statement_of(network).checkpoint
@@ -480,6 +490,7 @@ def test_statement_does_not_stop_a_quorum_that_has_not_installed_it(network: Sim
     assert (network.height("c"), reasons(network, "c")) == (1, {})
 
 
+@pytest.mark.guarantee("L4")
 def test_node_that_is_left_behind_still_checks_the_declaration() -> None:
     with Simulation(4, invariants=()) as network:
         network.start()
@@ -539,6 +550,7 @@ def test_survivor_that_lost_its_vote_record_since_still_starts_and_abstains(
     assert "votes.lost" in reasons(network, "a")
 
 
+@pytest.mark.guarantee("G9")
 def test_verifiers_need_the_statement_only_for_what_follows(tmp_path: Path) -> None:
     chain = Chain(tmp_path)
     admit_regulator(chain)

@@ -214,6 +214,7 @@ async def test_an_erasure_during_the_upload_leaves_no_object(
         node.store.read(digest)
 
 
+@pytest.mark.guarantee("P36")
 @pytest.mark.parametrize("backup", ["none", "empty", "before the move", "after the move"])
 @pytest.mark.parametrize("erased", ["at the start", "later"])
 async def test_an_erasure_reaches_the_object_whatever_attachments_were_restored(
@@ -252,6 +253,7 @@ async def test_a_restored_bucket_loses_erased_objects_and_its_gaps_are_fetched(n
     assert (node.prefix.hashes(), node.store.awaited()) == ({name(kept)}, [name(lost)])
 
 
+@pytest.mark.guarantee("L7")
 @pytest.mark.parametrize("then", ["nothing", "retry", "restart", "restore"])
 async def test_an_abandoned_upload_cannot_complete_after_the_erasure(node: Node, then: str) -> None:
     digest = name(node.commit())
@@ -271,6 +273,7 @@ async def test_an_abandoned_upload_cannot_complete_after_the_erasure(node: Node,
     assert node.prefix.hashes() == set()
 
 
+@pytest.mark.guarantee("L8")
 def test_nothing_moves_to_a_store_that_ignores_the_condition_of_an_upload(node: Node) -> None:
     digest = name(node.commit())
     node.relay.fault = "unconditional"
@@ -279,6 +282,7 @@ def test_nothing_moves_to_a_store_that_ignores_the_condition_of_an_upload(node: 
     assert (node.prefix.hashes(), node.files()) == (set(), {digest})
 
 
+@pytest.mark.guarantee("L8")
 async def test_a_bucket_that_is_restored_under_a_running_node_loses_erased_objects(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -442,6 +446,7 @@ def test_a_failing_store_loses_nothing_and_is_reported_without_the_credentials(
     assert [node.store.read(name(each)) for each in (moved, waiting)] == [moved, waiting]
 
 
+@pytest.mark.guarantee("P36")
 @pytest.mark.parametrize("fault", ["stopped", "keeping", "garbage"])
 async def test_nothing_is_attested_while_the_object_may_exist(node: Node, fault: str) -> None:
     digest = name(node.moved())
@@ -457,6 +462,7 @@ async def test_nothing_is_attested_while_the_object_may_exist(node: Node, fault:
     assert (await node.may_attest(), node.prefix.hashes(), node.warning()) == (True, set(), "")
 
 
+@pytest.mark.guarantee("P36")
 async def test_versioning_that_is_enabled_later_stops_deletions_and_attestations(
     node: Node,
 ) -> None:

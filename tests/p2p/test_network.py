@@ -174,6 +174,7 @@ async def test_changed_certificate_applies_immediately(harness, identity):
     await async_until(lambda: alice.sees("bob") == BOTH)
 
 
+@pytest.mark.guarantee("H4")
 @pytest.mark.parametrize("ending", ["time", "new certificate", "new key", "second change"])
 async def test_replaced_certificate_is_accepted_until_the_overlap_ends(harness, identity, ending):
     alice = await harness.node("alice", clock="fake", limits={"certificate_overlap_s": 0.01})
@@ -204,6 +205,7 @@ async def test_replaced_certificate_is_accepted_until_the_overlap_ends(harness, 
     await async_until(lambda: alice.network.refused_count > refused and bob.sees("alice") == ())
 
 
+@pytest.mark.guarantee("H4")
 async def test_node_that_is_replaced_as_a_whole_gets_no_overlap(harness, identity):
     alice, _ = await harness.mesh("alice", "bob")
     alice.network.set_members([PeerAddress("bob", identity("x").certificate_der, (), b"new key")])

@@ -50,6 +50,7 @@ async def test_node_without_members_rejects_everyone(harness):
         await peer.upgrade()
 
 
+@pytest.mark.guarantee("P1", "C9")
 async def test_a_client_without_a_certificate_fails_in_the_handshake(harness):
     node = await harness.node_that_knows("mallory")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -66,6 +67,7 @@ async def test_a_client_without_a_certificate_fails_in_the_handshake(harness):
     assert node.network._listener._web.requests_count == 0, "the request must not reach HTTP"
 
 
+@pytest.mark.guarantee("P1", "C9")
 async def test_rejects_tls_1_2_even_from_a_member(harness):
     node = await harness.node_that_knows("mallory")
     with pytest.raises(OSError):
@@ -74,6 +76,7 @@ async def test_rejects_tls_1_2_even_from_a_member(harness):
     assert isinstance(await modern.handshake(), Hello)
 
 
+@pytest.mark.guarantee("C9")
 async def test_dialer_rejects_a_different_member_at_the_address(harness, identity):
     alice, bob, carol = [await harness.node(name) for name in ("alice", "bob", "carol")]
     alice.network.set_members([replace(bob.card, addresses=carol.card.addresses), carol.card])

@@ -103,6 +103,7 @@ def examples(genesis_hash: bytes) -> dict[type[Record], Action]:
     return dict(found)
 
 
+@pytest.mark.guarantee("G6")
 @pytest.mark.slow
 def test_defect_in_any_rule_fails_only_its_transaction(simulation: Simulation) -> None:
     actions = examples(simulation.genesis.hash)
@@ -262,6 +263,7 @@ def test_idle_network_settles_and_ignores_the_transaction_when_it_is_offered_aga
         assert str(late.exception()) == FAILED
 
 
+@pytest.mark.guarantee("G6")
 def test_backups_refuse_a_failing_transaction_from_a_byzantine_primary() -> None:
     with Simulation(4, invariants=DEFECTS_ALLOWED, byzantine={"a": Adversary()}) as simulation:
         simulation.start()

@@ -9,6 +9,7 @@ from simulator.runtime.machine import OldVotes
 from simulator.simulation import Simulation
 
 
+@pytest.mark.guarantee("L9")
 @pytest.mark.parametrize("seed", range(5))
 def test_node_on_an_old_disk_image_abstains(seed: int) -> None:
     with Simulation(seed=seed) as simulation:
@@ -120,6 +121,7 @@ def restore_after(effects: int, name: str, restore: OldVotes | None) -> bool:
         return True
 
 
+@pytest.mark.guarantee("H2")
 @pytest.mark.long
 @pytest.mark.parametrize("name", "ab", ids=["primary", "backup"])
 @pytest.mark.parametrize("restore", ["forgotten", None], ids=["snapshot", "backup file"])

@@ -82,6 +82,7 @@ def record(network: Simulation, is_wanted: Callable[[Frame], bool]) -> list[Fram
     return frames
 
 
+@pytest.mark.guarantee("G18")
 def test_silently_partitioned_node_confirms_nothing(network: Simulation) -> None:
     assert read_at(network, "c") == 0
     network.isolate("c")
@@ -102,6 +103,7 @@ def test_node_that_is_one_block_behind_waits_for_it(network: Simulation) -> None
     assert read_at(network, "c") == height
 
 
+@pytest.mark.guarantee("G18")
 def test_block_that_only_a_byzantine_node_has_committed_is_not_missed(network: Simulation) -> None:
     """`b` and `d` have not seen the decision, so only their Commit votes reveal the block."""
     withhold_blocks(network, "c")
@@ -126,6 +128,7 @@ def test_block_that_only_a_byzantine_node_has_committed_is_not_missed(network: S
     assert read_at(network, "c") is None, "the vote record keeps the Commit"
 
 
+@pytest.mark.guarantee("G18")
 def test_byzantine_node_cannot_block_reads(network: Simulation) -> None:
     height = commit(network)
     for name in "abd":  # Each in turn, so that it is among those that are asked first.

@@ -373,6 +373,7 @@ def test_drop_removes_only_pending_attachments(harness: Harness, raw: bytes) -> 
     assert harness.store.read(dropped) == raw
 
 
+@pytest.mark.guarantee("P35", "C18")
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("sync", [True, False])
 def test_erasing_leaves_no_bytes(harness: Harness, commit: bool, sync: bool) -> None:

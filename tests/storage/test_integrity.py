@@ -106,6 +106,7 @@ def test_altered_state_value_cannot_be_proven(grown: Chain) -> None:
         store.prove(b"key 1")
 
 
+@pytest.mark.guarantee("C7", "C23")
 def test_a_forged_header_breaks_the_chain(grown: Chain) -> None:
     header = grown.store.header(2)
     forged = HEADER.encode(type(header)(*[*_fields(header)[:3], 5, *_fields(header)[4:]]))

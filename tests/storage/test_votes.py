@@ -209,6 +209,7 @@ def test_power_loss_at_any_write_leaves_the_old_record_or_the_new_one(count: int
     assert len(outcomes) == 2
 
 
+@pytest.mark.guarantee("L9")
 @pytest.mark.parametrize("names", [["log"], ["slot-0", "slot-1", "log"]])
 @pytest.mark.parametrize("loss", ["kept", "lost"])
 def test_every_older_copy_of_the_log_is_behind(names: list[str], loss: Loss) -> None:

@@ -188,6 +188,7 @@ def test_another_networks_receipt_needs_its_genesis_file(page: Page, chain: Chai
         expect(page.get_by_text(message)).to_be_visible()
 
 
+@pytest.mark.guarantee("G8")
 def test_a_checkpoint_exposes_the_same_forgeries_as_in_python(page: Page, tmp_path: Path) -> None:
     real, *forged = (History(tmp_path, script) for script in (REAL, *FORGERIES))
     genuine = [*real.receipts.values(), real.export().read()]
@@ -220,6 +221,7 @@ def test_explains_what_a_checkpoint_shows_and_why_one_is_unusable(
     expect(page.get_by_text("The checkpoint confirms")).to_be_visible()
 
 
+@pytest.mark.guarantee("G9")
 def test_what_follows_a_recovery_needs_its_statement(page: Page, chain: Chain) -> None:
     early = five_receipts(chain)[0]
     statement = recover(chain, "hospital-a", "hospital-b")

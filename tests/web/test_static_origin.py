@@ -66,6 +66,7 @@ def requests_of(page: Page) -> list[str]:
     return urls
 
 
+@pytest.mark.guarantee("G26")
 def test_invitation_leads_to_the_static_origin_and_no_file_comes_from_a_node(
     devices: Devices, consortium: Consortium, patient: Patient, app: str
 ) -> None:
@@ -90,6 +91,7 @@ def test_invitation_leads_to_the_static_origin_and_no_file_comes_from_a_node(
     assert all(url.startswith(app) for url in urls if "/app/" in url)
 
 
+@pytest.mark.guarantee("G26")
 def test_only_the_user_changes_the_node(
     devices: Devices, consortium: Consortium, patient: Patient, app: str
 ) -> None:
@@ -109,6 +111,7 @@ def test_only_the_user_changes_the_node(
     assert not [url for url in urls if url.startswith(first)]
 
 
+@pytest.mark.guarantee("G26")
 @pytest.mark.parametrize("claim", ["genesis_hash", "token_endpoint"])
 def test_nothing_is_signed_for_another_network_or_node(
     devices: Devices, consortium: Consortium, app: str, claim: str
@@ -154,6 +157,7 @@ def test_policy_allows_only_the_listed_nodes(
     assert refused == f"{devices.proxy().url}/"
 
 
+@pytest.mark.guarantee("G30")
 def test_only_the_user_switches_to_an_apps_node_and_never_inside_a_frame(
     devices: Devices, consortium: Consortium, patient: Patient, app: str, site: tuple[str, str]
 ) -> None:

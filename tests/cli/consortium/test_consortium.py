@@ -497,6 +497,7 @@ def test_hand_over_names_missing_keys_and_waits_for_the_vote(cli: GovernanceComm
     assert cli.ok(*hand_over(proposal))["successor"] == "hospital-a"
 
 
+@pytest.mark.guarantee("G25")
 def test_keys_stay_on_the_machine_if_the_ledger_would_reject_the_handover(
     cli: GovernanceCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:

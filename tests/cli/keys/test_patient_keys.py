@@ -129,6 +129,7 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
             wallet_from_sheet(each)
 
 
+@pytest.mark.guarantee("P52")
 async def test_draft_with_another_encryption_key_is_not_signed() -> None:
     wallet, spy = (new_wallet("patient", None, random_bytes) for _ in range(2))
     keys = (wallet.signing_key.public, card(spy).encryption_key)

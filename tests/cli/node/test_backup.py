@@ -121,6 +121,7 @@ def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -
     assert "is not a backup of" in backup(medlock, *restore, NEW).error["cause"]
 
 
+@pytest.mark.guarantee("H1")
 def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) -> None:
     whole, wallet = FILE.read_bytes(), (NODE / "keys" / keys.SERVICE_WALLET).read_bytes()
     flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in (0, 9, 99, 999)]

@@ -154,6 +154,7 @@ FORGERIES: dict[str, tuple[Callable[[Frames], bytes], str]] = {
 }
 
 
+@pytest.mark.guarantee("G10")
 @pytest.mark.parametrize("name", FORGERIES)
 def test_forged_export_is_rejected_and_leaves_nothing_behind(
     medlock: Terminal, directory: Directory, chain: History, name: str
@@ -209,6 +210,7 @@ def test_each_step_shows_a_progress_bar_only_on_a_terminal(
         assert bool(re.search(bar, done.err)) == is_terminal, bar
 
 
+@pytest.mark.guarantee("G10")
 def test_history_of_former_validators_is_rejected_even_if_it_is_already_stored(
     medlock: Terminal, directory: Directory, chain: History, tmp_path: Path
 ) -> None:

@@ -39,6 +39,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
+@pytest.mark.guarantee("L2")
 @pytest.mark.parametrize("group", ["receipt", "chain"])
 def test_verifier_admits_what_it_cannot_know_and_uses_a_checkpoint(
     medlock: Terminal, files: Path, group: str

@@ -93,6 +93,7 @@ def secrets_of(node: Path) -> dict[str, object]:
     }
 
 
+@pytest.mark.guarantee("G24")
 def test_every_secret_has_a_documented_command_that_replaces_it(node: Path) -> None:
     assert secrets_of(node).keys() == REPLACED_BY.keys()
     guide = (Path(__file__).parents[3] / "docs" / "keys.md").read_text("utf-8")

@@ -146,6 +146,7 @@ def test_init_accepts_a_passphrase_file(medlock: Terminal, tmp_path: Path) -> No
     assert not (a / "keys" / "passphrase").exists()
 
 
+@pytest.mark.guarantee("P2")
 def test_init_warns_about_a_stored_passphrase(medlock: Terminal, tmp_path: Path) -> None:
     directory = Directory(tmp_path / "a")
     outcome = medlock.run("init", "--org", "a", "--role", "clinic", "--dir", directory.path)

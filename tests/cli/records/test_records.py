@@ -521,6 +521,7 @@ def test_access_is_disputed_and_resolved(cli: PatientCommands) -> None:
     assert "unjustified" in cli.output("access", "log", "--as", cli.patient)
 
 
+@pytest.mark.guarantee("P8")
 def test_authors_reads_are_logged_and_subject_to_denial(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-a-doctor")
     read = ("record", "get", cli.record, "--actor", doctor, "--as", "hospital-a")

@@ -7,6 +7,7 @@ from hashlib import shake_256
 from pathlib import Path
 
 import msgspec
+import pytest
 from cryptography.hazmat.primitives import hpke
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -30,6 +31,7 @@ def fields(raw: bytes) -> list[bytes]:
     return [each for each in msgspec.msgpack.decode(raw[1:]) if isinstance(each, bytes)]
 
 
+@pytest.mark.guarantee("P2", "P15", "C5", "C13")
 def test_each_version_has_a_fresh_aes_256_gcm_key(rng: Random) -> None:
     key = new_category_key(NAME, rng)
     secrets = [key.secret]
@@ -46,6 +48,7 @@ def test_each_version_has_a_fresh_aes_256_gcm_key(rng: Random) -> None:
     assert len(key.secret) == 32
 
 
+@pytest.mark.guarantee("P17")
 def test_new_keys_use_both_ml_kem_768_and_x25519(rng: Random) -> None:
     suite = hpke.Suite(hpke.KEM.MLKEM768_X25519, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
     (person,) = new_wallet("patient", None, rng).encryption_keys
@@ -60,6 +63,7 @@ def test_new_keys_use_both_ml_kem_768_and_x25519(rng: Random) -> None:
         assert suite.decrypt(seal(b"key", key.public, b"place"), private, info=b"place") == b"key"
 
 
+@pytest.mark.guarantee("C5")
 def test_key_files_use_argon2id_and_xchacha20_poly1305(
     tmp_path: Path, fast: KdfLimits, rng: Random
 ) -> None:

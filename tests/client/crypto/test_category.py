@@ -70,6 +70,7 @@ def test_tries_every_key_in_the_keyring(
     assert open_category_key(seals, NAME, "net", ring) == key
 
 
+@pytest.mark.guarantee("P16")
 @pytest.mark.parametrize("field", ["owner", "category", "author"])
 def test_seal_is_bound_to_owner_category_and_author(
     field: str, rings: dict[bytes, PrivateKey], seals: bytes
@@ -79,6 +80,7 @@ def test_seal_is_bound_to_owner_category_and_author(
         open_category_key(seals, other, "net", [(PATIENT, rings[PATIENT])])
 
 
+@pytest.mark.guarantee("P16")
 def test_seal_is_bound_to_epoch_and_chain(rings: dict[bytes, PrivateKey], seals: bytes) -> None:
     ring = [(PATIENT, rings[PATIENT])]
     with pytest.raises(Tampered):

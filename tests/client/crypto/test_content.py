@@ -76,6 +76,7 @@ def test_detects_every_flipped_byte(key: CategoryKey, content_id: ContentId, rng
         failure(sealed, content_id, key, bytes(corrupted))
 
 
+@pytest.mark.guarantee("P16")
 @pytest.mark.parametrize("field", list(ContentId.__struct_fields__))
 def test_ciphertext_is_bound_to_its_content_id(
     field: str, key: CategoryKey, content_id: ContentId, rng: Random
@@ -87,12 +88,14 @@ def test_ciphertext_is_bound_to_its_content_id(
     assert failure(sealed, moved, key, sealed.attachment) == "content.wrong_place"
 
 
+@pytest.mark.guarantee("P16")
 def test_wrong_category_key_fails(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sealed = seal_content(b"content", content_id, key, rng)
     other = new_category_key(NAME, rng)
     assert failure(sealed, content_id, other, sealed.attachment) == "content.wrong_place"
 
 
+@pytest.mark.guarantee("C7")
 def test_key_commitment_prevents_a_second_ciphertext(
     key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
@@ -102,6 +105,7 @@ def test_key_commitment_prevents_a_second_ciphertext(
     assert failure(sealed, content_id, key, second.attachment) == "content.other_key"
 
 
+@pytest.mark.guarantee("P15", "C13")
 @pytest.mark.parametrize(
     "change",
     [
@@ -173,6 +177,7 @@ def test_rejects_an_oversized_stream_before_reading_it(
     assert caught.value.code == "content.too_large"
 
 
+@pytest.mark.guarantee("P3", "C22")
 def test_sizes_are_padded(key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     sizes = {
         len(seal_content(b"x" * n, content_id, key, rng).attachment) for n in range(3_000, 3_050)

@@ -37,6 +37,7 @@ def test_public_key_is_derived_only_once(key: PrivateKey) -> None:
     assert key == PrivateKey(key.suite, key.secret)
 
 
+@pytest.mark.guarantee("P17")
 def test_wrong_key_fails(key: PrivateKey, rng: Random) -> None:
     other = new_private_key(Suite(key.suite), rng)
     with pytest.raises(Tampered):

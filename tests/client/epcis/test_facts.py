@@ -96,6 +96,7 @@ def test_example_events_are_well_formed_or_rejected(epcis: Any) -> None:
     assert facts > 30
 
 
+@pytest.mark.guarantee("P70")
 def test_commissioning_facts() -> None:
     ilmd = {"cbvmda:lotNumber": "L/7", "cbvmda:itemExpirationDate": "2027-12-31"}
     action = capture(
@@ -125,6 +126,7 @@ def test_lot_can_come_from_digital_links() -> None:
     assert rejection(other) == ("facts.lot", "lot")
 
 
+@pytest.mark.guarantee("P71")
 def test_packing_and_transformation_facts() -> None:
     packing = capture(modified(AGGREGATION, childQuantityList=[{"epcClass": LOT, "quantity": 3}]))
     assert packing.parent == "00/095201234567891235"
@@ -143,6 +145,7 @@ def test_associated_individual_assets_are_devices() -> None:
     assert capture(modified(AGGREGATION, childEPCs=[LOGGER])).devices == ()
 
 
+@pytest.mark.guarantee("P70")
 @pytest.mark.parametrize(
     ("number", "uom", "amount"),
     [
@@ -166,6 +169,7 @@ def test_repeated_class_is_summed() -> None:
     assert facts.amount == Amount(4, 0, "")
 
 
+@pytest.mark.guarantee("P69")
 def test_resolves_the_receiver_of_a_shipment() -> None:
     def sent(*destinations: tuple[str, str]) -> str | None:
         listed = [{"type": kind, "destination": place} for kind, place in destinations]
@@ -229,6 +233,7 @@ def test_reports_standard_conditions() -> None:
     assert capture(observed()).conditions == ()
 
 
+@pytest.mark.guarantee("P72")
 def test_temperatures_are_rounded_outward() -> None:
     (whole,) = capture(measured(minValue=2.0004, maxValue=8.0004, meanValue=4)).readings
     assert (whole.min_mc, whole.max_mc) == (2_000, 8_001)
@@ -344,6 +349,7 @@ def test_error_declaration_has_its_own_key_and_the_same_facts() -> None:
     assert capture(modified(OBJECT, errorDeclaration=later)).declaration != wrong.declaration
 
 
+@pytest.mark.guarantee("P71")
 def test_hides_serial_numbers() -> None:
     hidden = {GTIN: b"k" * 32}
     (group,) = capture(OBJECT, hidden=hidden).items

@@ -49,6 +49,7 @@ async def status(app: App, tokens: dict[str, Any]) -> int:
     return (await app.get(tokens, f"/Patient/{tokens['patient']}")).status
 
 
+@pytest.mark.guarantee("G29")
 async def test_an_app_reads_two_hospitals_records_until_the_patient_revokes(
     harness: Harness, app: App, liz: Wallet
 ) -> None:
@@ -130,6 +131,7 @@ async def test_a_bad_authorization_request_gets_no_code(
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
 
 
+@pytest.mark.guarantee("G29", "L1")
 async def test_a_stolen_or_reused_secret_ends_the_connection(
     harness: Harness, app: App, liz: Wallet, tmp_path: Path
 ) -> None:
@@ -168,6 +170,7 @@ async def test_a_stolen_or_reused_secret_ends_the_connection(
     assert error_of(await app.redeem(code)) == denied
 
 
+@pytest.mark.guarantee("L1")
 @pytest.mark.threads
 async def test_a_secret_works_once_despite_a_race_or_a_restored_database(
     hospitals: Hospitals, tmp_path: Path, engine: str
@@ -199,6 +202,7 @@ async def test_a_secret_works_once_despite_a_race_or_a_restored_database(
         assert len(found.resources) == 1
 
 
+@pytest.mark.guarantee("G29")
 async def test_a_proxys_connection_covers_only_what_the_proxy_may_read(
     harness: Harness, app: App, liz: Wallet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -244,6 +248,7 @@ async def test_a_proxys_connection_covers_only_what_the_proxy_may_read(
     assert allowed.headers["Access-Control-Allow-Origin"] == ORIGIN
 
 
+@pytest.mark.guarantee("G29")
 async def test_a_connection_ends_with_its_listing_term_key_or_patient(
     harness: Harness, app: App, liz: Wallet
 ) -> None:

@@ -61,6 +61,7 @@ def probes(ids: dict[str, str], name: str, liz: bytes) -> Iterator[Probe]:
     yield from attempts(secret, liz)
 
 
+@pytest.mark.guarantee("G29")
 @pytest.mark.slow
 async def test_another_user_of_the_app_looks_like_someone_who_does_not_exist(
     harness: Harness, tmp_path: Path
@@ -115,6 +116,7 @@ async def test_another_user_of_the_app_looks_like_someone_who_does_not_exist(
         assert (await app.get(tokens, f"/{kind}?patient={liz.hex()}")).resources == []
 
 
+@pytest.mark.guarantee("G29")
 async def test_an_app_is_admitted_only_to_routes_that_read_fhir(
     harness: Harness, tmp_path: Path
 ) -> None:
@@ -137,6 +139,7 @@ async def test_an_app_is_admitted_only_to_routes_that_read_fhir(
         assert (await a.get(url, who=who)).status == status
 
 
+@pytest.mark.guarantee("G29")
 async def test_an_app_finds_neither_unrelated_staff_nor_types_outside_its_scopes(
     harness: Harness, tmp_path: Path
 ) -> None:

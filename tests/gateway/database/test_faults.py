@@ -105,6 +105,7 @@ def test_leaves_tables_of_another_program_untouched(database: Database) -> None:
         values(database).items()
 
 
+@pytest.mark.guarantee("P2")
 def test_file_opens_only_with_its_own_key(tmp_path: Path) -> None:
     """Uses SQLite directly, because a thief would bypass the gateway's key check."""
 

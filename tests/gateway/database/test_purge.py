@@ -50,6 +50,7 @@ def traces_after_erasing(folder: Path) -> set[int]:
     return found & set(ids[::2])
 
 
+@pytest.mark.guarantee("P60")
 @pytest.mark.parametrize("encrypted", [True, False])
 def test_deleting_thousands_of_rows_leaves_no_trace(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encrypted: bool

@@ -277,6 +277,7 @@ async def test_addendum_or_replacement_inherits_a_restriction(ward: Ward, trigge
     assert sum(not each["restricted"] for each in await ward.stored("Binary")) == 1
 
 
+@pytest.mark.guarantee("P63")
 @pytest.mark.long
 async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
@@ -288,6 +289,7 @@ async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> N
     assert (await values(ward), ward.accesses) == (["2"], 0)
 
 
+@pytest.mark.guarantee("P63")
 @pytest.mark.long
 async def test_answer_does_not_confirm_a_guess_that_the_hospital_may_not_read(
     ward: Ward, monkeypatch: pytest.MonkeyPatch
@@ -661,6 +663,7 @@ async def test_restart_during_a_lost_quorum_registers_a_number_once(ward: Ward) 
     assert (len(stored), len({each["person"] for each in stored})) == (3, 1)
 
 
+@pytest.mark.guarantee("H9", "P65")
 @pytest.mark.parametrize("is_restored", [False, True])
 async def test_chain_remembers_the_messages_that_a_database_has_lost(
     ward: Ward, tmp_path: Path, *, is_restored: bool
@@ -687,6 +690,7 @@ async def test_resend_restores_the_time_of_a_message_that_made_no_version(ward: 
     assert ward.versions() == before
 
 
+@pytest.mark.guarantee("H9")
 async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward) -> None:
     history, admission = ward.harness.a.gateway.message_history, adt("A01", 1, pid(), "V1")
     first, second = (history.mark_for(history.hash_of(ADT.name, admission)) for _ in range(2))

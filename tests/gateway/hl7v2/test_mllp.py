@@ -270,6 +270,7 @@ async def test_frames_are_found_however_the_bytes_arrive(port: Port) -> None:
     assert len(port.accepted) == 3
 
 
+@pytest.mark.guarantee("H8")
 @pytest.mark.parametrize(
     "before", [b"POST / HTTP/1.1\r\n\r\n", b"x" * 100_000], ids=["web", "long"]
 )
@@ -289,6 +290,7 @@ async def test_the_largest_frame_is_accepted_and_one_more_byte_is_not(port: Port
     assert port.accepted == [("ward", largest)]
 
 
+@pytest.mark.guarantee("H10")
 @pytest.mark.threads
 async def test_frames_without_an_end_take_bounded_memory(
     port: Port, skip_time: Callable[[float], None]
@@ -355,6 +357,7 @@ async def test_a_sender_that_never_reads_is_paused_and_then_dropped(
     assert len(port.accepted) == 2
 
 
+@pytest.mark.guarantee("H10")
 async def test_a_thousand_connections_evict_neither_a_sender_nor_a_commit(port: Port) -> None:
     port.start()
     lab = await port.connect()
@@ -414,6 +417,7 @@ def pinned(folder: Path, keys: dict[str, TlsFiles]) -> Credentials:
     return Credentials([Sender("twin", "twin/api.pem"), *senders], folder, keys["node"])
 
 
+@pytest.mark.guarantee("H7")
 async def test_with_tls_only_the_pinned_certificate_identifies_a_sender(
     port: Port, tmp_path: Path, keys: dict[str, TlsFiles]
 ) -> None:

@@ -203,6 +203,7 @@ def value_of(resource: Any) -> str:
     return str(resource.get("valueString") or resource["location"][0]["location"]["display"])
 
 
+@pytest.mark.guarantee("P63")
 @pytest.mark.long
 @pytest.mark.parametrize("number", range(campaign.rounds(2)))
 async def test_ward_day(hospitals: Hospitals, tmp_path: Path, number: int) -> None:

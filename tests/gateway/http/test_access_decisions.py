@@ -142,6 +142,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     return [*found, ("Binary", ids["Binary"], "readBinary")]
 
 
+@pytest.mark.guarantee("P4", "P13", "P19", "C1")
 @pytest.mark.long
 async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     permitted_callers = set()
@@ -166,6 +167,7 @@ async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table:
     }
 
 
+@pytest.mark.guarantee("G5")
 @pytest.mark.slow
 async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
     """The operator lists each caller in turn, but only services can export."""
@@ -203,6 +205,7 @@ async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table:
     }
 
 
+@pytest.mark.guarantee("P4", "P26")
 @pytest.mark.slow
 async def test_ledger_resources_require_a_care_relationship(
     table: Table,
@@ -254,6 +257,7 @@ async def test_ledger_resources_require_a_care_relationship(
     }
 
 
+@pytest.mark.guarantee("P19")
 @pytest.mark.slow
 async def test_without_a_quorum_each_read_is_logged_locally_first(
     table: Table,

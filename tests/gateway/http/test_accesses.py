@@ -16,6 +16,7 @@ PATH = "/v1/gateway/accesses"
 CHANGES = "/v1/gateway/identity-changes"
 
 
+@pytest.mark.guarantee("P43")
 async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     names = {harness.a.staff["clinician"].principal: "Dr Bo Lind", bytes(16): "Anna MÜLLER, nurse"}
     monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: names)

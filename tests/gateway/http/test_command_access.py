@@ -99,6 +99,7 @@ class CommandRunner:
         return outcome.document
 
 
+@pytest.mark.guarantee("P19")
 @pytest.mark.slow
 async def test_commands_give_each_person_the_ledgers_decision(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]

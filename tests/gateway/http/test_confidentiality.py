@@ -13,6 +13,7 @@ from tests.gateway.http.harness import Harness, observation, patient, transactio
 from tests.gateway.http.helpers import read, record_of, vote
 
 
+@pytest.mark.guarantee("P9", "P44")
 async def test_suspended_member_opens_neither_records_nor_notes(harness: Harness) -> None:
     pseudonym, liz = await harness.liz()
     await harness.grant(liz)
@@ -32,6 +33,7 @@ async def test_suspended_member_opens_neither_records_nor_notes(harness: Harness
     assert await statuses() == (200, 200)
 
 
+@pytest.mark.guarantee("P2", "P6", "P61")
 async def test_files_logs_metrics_and_errors_have_no_personal_data_or_keys(
     harness: Harness, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -266,6 +266,7 @@ def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
         return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
 
 
+@pytest.mark.guarantee("P60", "C18")
 async def test_erasure_leaves_no_rows_and_no_bytes_in_sqlite(
     harness: Harness, tmp_path: Path
 ) -> None:

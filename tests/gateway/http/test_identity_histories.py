@@ -297,6 +297,7 @@ class History:
         assert len(await self.found(done.document["other"])) == 1
 
 
+@pytest.mark.guarantee("P51")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_records_of_two_people_never_mix_and_repairs_restore_each_owner(

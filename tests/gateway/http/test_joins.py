@@ -170,6 +170,7 @@ async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_rest
         assert await warned(card, harness.a, restarted) == {False}
 
 
+@pytest.mark.guarantee("P50")
 async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(
     harness: Harness,
 ) -> None:
@@ -207,6 +208,7 @@ async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(
     assert (await rejection(await admitted(harness)))[:2] == (422, "patient.join_not_permitted")
 
 
+@pytest.mark.guarantee("P50")
 async def test_officer_sees_who_made_the_details_fit_the_card(harness: Harness) -> None:
     card, wallet = await harness.liz()
     guest = await admitted(harness, birthDate="1945-05-17")

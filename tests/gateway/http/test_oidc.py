@@ -264,6 +264,7 @@ async def test_validates_the_id_token(provider: IdentityProvider, browser: Brows
         assert await browser.finish() == "oidc.provider_failed", algorithm
 
 
+@pytest.mark.guarantee("G21", "P20")
 async def test_requires_an_authentication_during_this_sign_in(
     harness: Harness, provider: IdentityProvider, browser: Browser
 ) -> None:
@@ -289,6 +290,7 @@ async def test_ticket_obtained_in_advance_does_not_reuse_a_colleagues_authentica
     assert await browser.finish(back) == "oidc.not_accepted"
 
 
+@pytest.mark.guarantee("G21", "P20")
 @pytest.mark.parametrize("acr_values", [("mfa", "card")])
 async def test_requires_one_of_the_configured_authentication_classes(
     provider: IdentityProvider, browser: Browser

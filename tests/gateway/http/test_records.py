@@ -15,6 +15,7 @@ from tests.gateway.http.helpers import read, record_of
 from tests.gateway.http.sample_resources import plan
 
 
+@pytest.mark.guarantee("C2", "C14")
 async def test_clinician_reads_with_consent_and_is_named_in_the_log(harness: Harness) -> None:
     pseudonym, liz = await harness.liz()
     record = record_of(harness, pseudonym)
@@ -72,6 +73,7 @@ async def test_missing_key_grant_is_a_non_retryable_error(
     assert (reply.status, reply.document["code"]) == (424, "key.not_granted")
 
 
+@pytest.mark.guarantee("P13")
 async def test_content_route_access_rules(harness: Harness) -> None:
     """A token for one resource type is not enough, because the type is unknown until opened."""
     route = next(each for each in RECORD_ROUTES if each.name == "readContent")
@@ -86,6 +88,7 @@ async def test_content_route_access_rules(harness: Harness) -> None:
     assert (await foreign.get(url)).status == 403, "at the node of another member"
 
 
+@pytest.mark.guarantee("P13")
 async def test_privacy_officer_reads_an_emergency_reason_sealed_to_their_hospital(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

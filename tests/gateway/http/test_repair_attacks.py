@@ -56,6 +56,7 @@ def are_merged(harness: Harness, one: str, other: str) -> bool:
     )
 
 
+@pytest.mark.guarantee("P49")
 async def test_denied_clinician_cannot_take_a_record_by_separating_it(harness: Harness) -> None:
     record = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
     await harness.a.post("/Observation", observation(f"Patient/{record}"))
@@ -71,6 +72,7 @@ async def test_denied_clinician_cannot_take_a_record_by_separating_it(harness: H
     assert everything.document["total"] == 2
 
 
+@pytest.mark.guarantee("P49")
 async def test_one_clinician_cannot_merge_a_patient_into_an_id_whose_keys_they_hold(
     harness: Harness,
 ) -> None:
@@ -114,6 +116,7 @@ async def test_merge_tells_a_denied_clinician_nothing_about_the_patient(harness:
     assert not (await harness.a.get(f"{url}/duplicates?patient={alike}")).document["duplicates"]
 
 
+@pytest.mark.guarantee("P49")
 async def test_denials_follow_moved_records(harness: Harness) -> None:
     record = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
     made = (await harness.a.post("/Observation", observation(f"Patient/{record}"))).document["id"]
@@ -150,6 +153,7 @@ async def test_nothing_moves_for_a_proposer_who_is_denied_before_the_move(
     assert not harness.a.gateway.failures.document()["count"]
 
 
+@pytest.mark.guarantee("P49")
 async def test_only_a_configured_feed_merges_at_once_and_only_without_keys(
     harness: Harness,
 ) -> None:
@@ -221,6 +225,7 @@ async def test_feed_can_repeat_a_merge_but_cannot_undo_a_separation(harness: Har
     assert not are_merged(harness, one, other)
 
 
+@pytest.mark.guarantee("P39")
 @pytest.mark.parametrize("scanned", [0, 1])
 async def test_emergency_shows_the_allergies_of_all_merged_ids(
     harness: Harness, scanned: int

@@ -51,6 +51,7 @@ async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
     return father, other, made
 
 
+@pytest.mark.guarantee("P30")
 async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness) -> None:
     first = (await harness.a.post("/Patient", person("Ames", "7"))).document
     second = (await harness.a.post("/Patient", person("Ames", None))).document
@@ -173,6 +174,7 @@ async def test_after_a_merge_readers_see_only_what_their_consent_covers(
     assert (await harness.b.get(f"/Observation/{made[1]}")).status == 403
 
 
+@pytest.mark.guarantee("P51")
 async def test_after_a_separation_readers_lose_access_to_the_other_person(harness: Harness) -> None:
     """Hospital B may read the shared records, has their key, and has written one itself."""
     father, son, made = await shared(harness)
@@ -308,6 +310,7 @@ async def test_separation_after_another_merge_runs_again(harness: Harness) -> No
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
 
+@pytest.mark.guarantee("P49")
 async def test_records_move_only_once_the_separation_is_complete_as_logged_reads(
     harness: Harness,
 ) -> None:

@@ -144,6 +144,7 @@ async def permit(harness: Harness, liz: Wallet, member: str) -> None:
     await harness.finish(builder)
 
 
+@pytest.mark.guarantee("P11")
 async def test_successor_grants_keys_only_for_logged_accesses(
     harness: Harness, tmp_path: Path
 ) -> None:
@@ -254,6 +255,7 @@ async def test_without_a_successor_only_the_patient_has_the_key(
     assert b"left the consortium without a successor" in refused.body
 
 
+@pytest.mark.guarantee("P10")
 async def test_former_members_staff_lose_access_immediately_but_its_patients_do_not(
     harness: Harness,
 ) -> None:
@@ -278,6 +280,7 @@ async def test_former_members_staff_lose_access_immediately_but_its_patients_do_
     assert (page["suspended"], [each["organization"] for each in page["former"]]) == ([], [B])
 
 
+@pytest.mark.guarantee("P10", "P12")
 @pytest.mark.threads
 async def test_shared_records_reach_a_new_member_but_not_a_former_one(
     harness: Harness, tmp_path: Path

@@ -44,6 +44,7 @@ async def plant_key(harness: Harness, insider: Wallet, current: CategoryKey) -> 
         return rejection.code
 
 
+@pytest.mark.guarantee("G28")
 @pytest.mark.parametrize("of_patient", [True, False])
 @pytest.mark.parametrize("kind", ["administrator", "auditor", "clinician", "device", "service"])
 async def test_gateway_never_writes_under_a_planted_key(
@@ -76,6 +77,7 @@ async def test_gateway_does_not_write_under_another_gateways_key(harness: Harnes
         opens(harness, other, (await writer.key_for(harness.anna.principal)).name)
 
 
+@pytest.mark.guarantee("G28")
 async def test_gateway_seals_nothing_to_an_organization_key_that_it_lacks(harness: Harness) -> None:
     await harness.register()
     writer, submitter = Consumers(harness, harness.a).writer, harness.a.submitter

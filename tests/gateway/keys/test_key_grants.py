@@ -55,6 +55,7 @@ async def test_key_is_recovered_from_the_chain_if_the_vault_lost_it(harness: Har
         await async_until(lambda: epochs(harness) == [0])
 
 
+@pytest.mark.guarantee("P33")
 async def test_record_access_gets_only_the_epochs_of_its_versions(consumers: Consumers) -> None:
     harness = consumers.harness
     (old,) = await harness.register(TEXT)
@@ -200,6 +201,7 @@ async def test_emergency_access_is_granted_the_summary_key(consumers: Consumers)
     assert [name for name, _ in granted_keys(harness)] == [summary.name]
 
 
+@pytest.mark.guarantee("P41")
 async def test_emergency_surge_is_logged_before_the_next_grant(
     consumers: Consumers, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -74,6 +74,7 @@ async def replaced(harness: Harness, old: Wallet) -> Wallet:
     return new
 
 
+@pytest.mark.guarantee("P55")
 async def test_first_keys_open_other_authors_records_only_after_the_wait(
     harness: Harness,
 ) -> None:
@@ -103,6 +104,7 @@ async def test_first_keys_open_other_authors_records_only_after_the_wait(
     assert name_for(harness, anna, doctor) == "Dr Ada Blum"
 
 
+@pytest.mark.guarantee("P57")
 async def test_recovered_device_decrypts_all_epochs_of_all_authors(
     harness: Harness,
 ) -> None:

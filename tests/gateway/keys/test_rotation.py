@@ -47,6 +47,7 @@ async def open_to_b(consumers: Consumers, record: bytes) -> None:
     assert opened.content == TEXT
 
 
+@pytest.mark.guarantee("P3", "P5", "P7", "P34")
 async def test_revocation_rotates_the_key_and_hides_later_records(
     consumers: Consumers,
 ) -> None:

@@ -154,6 +154,7 @@ def test_rejects_files_in_the_obsolete_format(tmp_path: Path) -> None:
 # The vault key.
 
 
+@pytest.mark.guarantee("P2")
 def test_vault_key_is_encrypted_with_the_node_passphrase(tmp_path: Path) -> None:
     rng = Random(1).randbytes
     keys = tmp_path / "keys"

@@ -47,6 +47,7 @@ def is_gone(harness: Harness, raw: bytes) -> bool:
     return not any(raw[start : start + 32] in disk for start in range(0, len(raw) - 32, 32))
 
 
+@pytest.mark.guarantee("P35", "C12", "C18")
 async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     consumers: Consumers,
 ) -> None:

@@ -150,6 +150,7 @@ def forge(raw: bytearray, starts: list[int]) -> bytes:
     return bytes(raw[: starts[1]]) + line.raw + after.raw
 
 
+@pytest.mark.guarantee("P62", "C23")
 @pytest.mark.parametrize("tamper", [flip, leave_out, exchange, cut_off, forge])
 @pytest.mark.parametrize("when", ["at the start", "before a commit"])
 def test_tampering_is_detected_with_its_line_number(
@@ -251,6 +252,7 @@ def test_torn_tail_is_truncated(tmp_path: Path) -> None:
     log.close()
 
 
+@pytest.mark.guarantee("P62")
 @pytest.mark.parametrize("repeats", [None, bytes(40)], ids=["without a quorum", "repeated"])
 def test_crash_at_any_step_keeps_acknowledged_lines(repeats: bytes | None) -> None:
     for effects in range(40):

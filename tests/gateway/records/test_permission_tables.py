@@ -238,6 +238,7 @@ class History:
         self.hospital.pass_time(self.random.choice((1_000, 5 * HOUR_MS)))
 
 
+@pytest.mark.guarantee("P23")
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long
 def test_tables_agree_with_the_ledger(
@@ -272,6 +273,7 @@ def test_own_records_need_no_rows_unless_a_denial_applies(hospital: Hospital) ->
     assert (hospital.count("resource WHERE grp <= 0"), hospital.count("permission")) == (2, 0)
 
 
+@pytest.mark.guarantee("P22")
 @pytest.mark.parametrize("grantee", ["hospital-a", "doctor-a"])
 @pytest.mark.parametrize("period", [None, Period(1, 2**42), Period(0, 1)])
 def test_research_finds_only_what_the_patient_permits_for_it(
@@ -287,6 +289,7 @@ def test_research_finds_only_what_the_patient_permits_for_it(
     assert hospital.found(purpose="HRESCH") == (set(), False)
 
 
+@pytest.mark.guarantee("P9", "P23")
 @pytest.mark.parametrize("suspended", [person("doctor-a"), HOSPITAL_A], ids=["reader", "hospital"])
 def test_unauthorized_reader_finds_nothing(hospital: Hospital, suspended: bytes) -> None:
     assert hospital.found()[0]

@@ -74,6 +74,7 @@ async def test_unsafe_narrative_from_an_author_is_not_displayed(
     assert "hidden because it is not safe" in str(shown["text"])
 
 
+@pytest.mark.guarantee("P4", "C6")
 async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     harness.solo.autocommit = False
@@ -270,6 +271,7 @@ async def test_read_falls_back_to_another_consent(harness: Harness) -> None:
     assert entry.cited == second
 
 
+@pytest.mark.guarantee("P39")
 async def test_emergency_opens_only_the_summary(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     summary = await harness.put(b"allergic to penicillin", await harness.open_summary())

@@ -36,6 +36,7 @@ async def test_own_records_are_readable_through_the_local_log(
     assert harness.a.local_log.pending(known) == ()
 
 
+@pytest.mark.guarantee("P62", "C3")
 async def test_nothing_is_decrypted_if_the_local_log_fails(
     harness: Harness,
 ) -> None:
@@ -89,6 +90,7 @@ async def test_consent_is_not_enough_without_a_quorum(harness: Harness) -> None:
     assert refused.value.code == "network.no_quorum"
 
 
+@pytest.mark.guarantee("C3")
 async def test_emergency_summary_is_readable_only_with_a_stored_key(
     harness: Harness,
 ) -> None:

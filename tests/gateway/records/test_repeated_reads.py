@@ -198,6 +198,7 @@ async def test_unconfirmed_read_waits_for_a_block(
     assert confirm.await_count == 1
 
 
+@pytest.mark.guarantee("G18")
 @pytest.mark.parametrize("how", ["open", "open_version", "open_groups", "stream", "log_search"])
 async def test_read_is_decided_after_the_confirmation(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, how: str

@@ -26,6 +26,7 @@ def staff(harness: Harness, tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.guarantee("P48")
 async def test_reader_is_disclosed_to_the_patient_once(
     harness: Harness, staff: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,6 +30,7 @@ def patients(consumers: Consumers) -> Path:
     return consumers.hospital.directory.parent / "patients"
 
 
+@pytest.mark.guarantee("P14", "C17")
 async def test_registers_a_new_patient_with_records_and_saves_the_wallet(
     consumers: Consumers,
 ) -> None:
@@ -111,6 +112,7 @@ async def test_other_hospital_writes_to_the_general_category(
     assert len(found) == 2
 
 
+@pytest.mark.guarantee("P3", "P5")
 async def test_new_category_is_sealed_only_to_patient_and_author(harness: Harness) -> None:
     await harness.register(TEXT)
     key = await Consumers(harness, harness.b).writer.key_for(harness.anna.principal)
@@ -121,6 +123,7 @@ async def test_new_category_is_sealed_only_to_patient_and_author(harness: Harnes
             opens(harness, harness.hospitals.staff[member]["service"], key.name)
 
 
+@pytest.mark.guarantee("P3", "C22")
 async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> None:
     """The same request in the same state yields a different ID each time."""
     submitter = consumers.hospital.submitter

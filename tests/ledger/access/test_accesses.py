@@ -68,6 +68,7 @@ def logs(harness: Harness) -> list[bytes]:
     return [each for each, _ in queries.accesses_of(harness.state, ANNA, limit=99)]
 
 
+@pytest.mark.guarantee("P18", "P39", "C1", "C16", "C22")
 def test_each_basis_applies_only_to_its_own_readers(harness: Harness) -> None:
     harness.register("bert")
     for reader, claim in (
@@ -131,6 +132,7 @@ def test_basis_must_cover_every_record(harness: Harness) -> None:
     assert [(each.category, each.author) for each in entry.contents] == [(GENERAL, HOSPITAL_A)]
 
 
+@pytest.mark.guarantee("C2")
 def test_checks_who_may_sign_for_the_reader(harness: Harness) -> None:
     fine = access("1", RECORD, actor="nurse-b", cited=FOR_B)
     assert harness.submit("gateway-b", fine) == OK
@@ -203,6 +205,7 @@ def committed(harness: Harness, *records: bytes, category: bytes = GENERAL) -> b
     return logged(harness, claim)
 
 
+@pytest.mark.guarantee("C23")
 def test_only_the_author_grants_keys_for_an_access(
     harness: Harness,
 ) -> None:
@@ -229,6 +232,7 @@ def test_only_the_author_grants_keys_for_an_access(
     assert queries.key_grants_of(harness.state, ANNA, limit=9, after=after) == ()
 
 
+@pytest.mark.guarantee("P33")
 def test_key_grant_requires_a_logged_access(harness: Harness) -> None:
     at = committed(harness, RECORD)
     made_up = at[:-1] + bytes([at[-1] ^ 1])
@@ -246,6 +250,7 @@ def test_patient_grants_the_key_for_self_reports(harness: Harness) -> None:
     assert harness.submit("anna", key_grant(at)) == OK
 
 
+@pytest.mark.guarantee("P7")
 def test_rejects_key_grant_after_revocation(harness: Harness) -> None:
     at = committed(harness, RECORD)
     harness.submit("anna", revoke(FOR_B))
@@ -301,6 +306,7 @@ def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
 # Readers' names.
 
 
+@pytest.mark.guarantee("P48")
 def test_only_the_readers_organization_discloses_the_name(harness: Harness) -> None:
     at = committed(harness, RECORD)
     name = ReaderIntroduce(at, digest("Dr B"))
@@ -358,6 +364,7 @@ def test_commits_deferred_accesses_in_order(harness: Harness) -> None:
     assert all(entry.deferred is not None for entry in entries)
 
 
+@pytest.mark.guarantee("P62", "C6")
 def test_detects_a_tampered_local_log(harness: Harness) -> None:
     first = deferred(own("1"), EMPTY.head)
     assert first.deferred is not None
@@ -381,6 +388,7 @@ def test_detects_a_tampered_local_log(harness: Harness) -> None:
     assert harness.submit("gateway-a", second) == OK
 
 
+@pytest.mark.guarantee("G27")
 def test_reader_cannot_take_the_next_line_of_the_local_log(harness: Harness) -> None:
     line = deferred(own("1"), EMPTY.head)
     assert harness.submit("doctor-a", line) == Result(
@@ -398,6 +406,7 @@ def test_consent_based_access_cannot_be_deferred(harness: Harness) -> None:
     assert harness.submit("anna", patients).code == "access.not_deferrable"
 
 
+@pytest.mark.guarantee("G29")
 def test_an_app_reads_only_under_a_consent_that_names_it(harness: Harness) -> None:
     enrollment = PrincipalEnroll(person("diary"), "app", key("diary").public, ENCRYPTION)
     assert harness.submit("admin-a", enrollment) == OK

@@ -54,6 +54,7 @@ def harness() -> Harness:
     return harness
 
 
+@pytest.mark.guarantee("P18", "C15", "C22")
 def test_request_grant_read_and_revoke_across_hospitals(
     harness: Harness,
 ) -> None:
@@ -100,6 +101,7 @@ def test_request_grant_read_and_revoke_across_hospitals(
     assert harness.submit("gateway-a", fresh) == OK
 
 
+@pytest.mark.guarantee("P7", "P34")
 def test_revocation_ends_the_epoch_in_the_same_block(harness: Harness) -> None:
     """Invariant 4: even a later transaction in the same block is rejected."""
     harness.submit("anna", grant(FOR_B))
@@ -185,6 +187,7 @@ def test_revoking_a_denial_ends_no_epochs(harness: Harness) -> None:
     assert harness.submit("gateway-a", in_epoch(0, "a")) == OK
 
 
+@pytest.mark.guarantee("P18", "C20")
 def test_denial_wins_between_equally_specific_consents(harness: Harness) -> None:
     permit = consent_of("anna", "hospital-b", "yes")
     deny = consent_of("anna", "hospital-b", "no")
@@ -231,6 +234,7 @@ def test_more_specific_consent_wins(
     assert found.why == ("consent.permits" if effect == "permit" else "consent.denies")
 
 
+@pytest.mark.guarantee("C10", "C20")
 def test_consent_applies_only_within_its_scope(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, purposes=("TREAT",), categories=[GENERAL]))
     assert decision(harness, "doctor-b", everything()).permit
@@ -245,6 +249,7 @@ def test_clinician_consent_excludes_colleagues(harness: Harness) -> None:
     assert not decision(harness, "nurse-b", RECORD).permit
 
 
+@pytest.mark.guarantee("C10")
 def test_data_period_covers_records_but_not_the_whole_category(harness: Harness) -> None:
     written_ms = harness.timestamp_ms
     within = Period(written_ms, written_ms + 1)
@@ -296,6 +301,7 @@ def test_rejects_retroactive_or_empty_validity_period(harness: Harness) -> None:
     assert harness.submit("anna", grant(FOR_B, start_ms=now_ms, until_ms=now_ms + 1)) == OK
 
 
+@pytest.mark.guarantee("C15")
 def test_only_the_patient_grants_or_revokes(harness: Harness) -> None:
     harness.register("ben")
     assert harness.bars(grant(FOR_B), "doctor-a", "doctor-b", "admin-a", "gateway-b")

@@ -54,6 +54,7 @@ def may(harness: Harness, reader: str, purpose: Purpose = "TREAT") -> bool:
     return logs
 
 
+@pytest.mark.guarantee("P8", "C20")
 def test_denied_clinician_cannot_read_own_hospitals_records(harness: Harness) -> None:
     assert harness.submit("anna", grant(WHOLE, purposes=("HRESCH",))) == OK
     assert harness.submit("anna", grant(IN_PERSON, "deny")) == OK
@@ -66,6 +67,7 @@ def test_denied_clinician_cannot_read_own_hospitals_records(harness: Harness) ->
     )
 
 
+@pytest.mark.guarantee("P8", "C20")
 def test_denied_hospital_can_read_only_for_treatment(harness: Harness) -> None:
     assert harness.submit("anna", grant(WHOLE, "deny")) == OK
     assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == ["TREAT", "ETREAT"]
@@ -74,6 +76,7 @@ def test_denied_hospital_can_read_only_for_treatment(harness: Harness) -> None:
     assert [each.consent for each in found.considered] == [WHOLE]
 
 
+@pytest.mark.guarantee("P8", "C20")
 def test_denied_hospital_reads_nothing_without_duty_to_treat(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE, "deny"))
     harness.set_policies(Policies(duty_to_treat=False))
@@ -98,6 +101,7 @@ def test_denial_for_a_period_leaves_other_records_readable(harness: Harness) -> 
     assert not decision(harness, "doctor-a", everything()).permit, "part of the category is denied"
 
 
+@pytest.mark.guarantee("C20")
 @pytest.mark.parametrize("grantee", ["doctor-a", "hospital-a", "doctor-b", "hospital-b"])
 @pytest.mark.parametrize("purposes", [(), ("TREAT",), ("ETREAT",), ("HRESCH",)])
 @pytest.mark.parametrize("duty_to_treat", [True, False])
@@ -140,6 +144,7 @@ def test_permission_has_no_exemptions(harness: Harness) -> None:
     assert exemptions(decoded(harness.state), WHOLE, entry) == ()
 
 
+@pytest.mark.guarantee("G19", "P22")
 @pytest.mark.parametrize("hospital", "ab")
 def test_research_needs_a_permission_that_names_it(harness: Harness, hospital: str) -> None:
     reader, grantee = f"doctor-{hospital}", f"hospital-{hospital}"
@@ -174,6 +179,7 @@ NARROW: dict[str, Any] = {
 }
 
 
+@pytest.mark.guarantee("G19", "P8")
 @pytest.mark.parametrize("grantee", ["hospital-b", "doctor-b"])
 @pytest.mark.parametrize("term", NARROW)
 def test_denial_ends_the_earlier_permissions_that_it_covers(
@@ -193,6 +199,7 @@ def test_denial_ends_the_earlier_permissions_that_it_covers(
     assert not decision(harness, "doctor-b", RECORD).permit, "lifting the denial grants nothing"
 
 
+@pytest.mark.guarantee("G19", "P8")
 @pytest.mark.parametrize(
     ("grantee", "permitted", "denied", "wins"),
     [

@@ -53,6 +53,7 @@ def review(case: bytes = CRASH) -> EmergencyReview:
     return EmergencyReview(case, "justified", digest("review"))
 
 
+@pytest.mark.guarantee("P18", "P39", "C3", "C16")
 def test_emergency_opens_only_the_emergency_summary(harness: Harness) -> None:
     assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
     assert harness.submit("doctor-b", emergency("crash")) == OK
@@ -70,6 +71,7 @@ def test_emergency_opens_only_the_emergency_summary(harness: Harness) -> None:
     assert queries.emergency(harness.state, CRASH) == entry
 
 
+@pytest.mark.guarantee("P39")
 def test_emergency_expires_automatically(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     claim = access("read", IN_SUMMARY, purpose="ETREAT", basis="emergency", cited=CRASH)
@@ -86,6 +88,7 @@ def test_emergency_expires_automatically(harness: Harness) -> None:
     assert harness.submit("gateway-a", key_grant(at, SUMMARY)).code == "access.basis_not_active"
 
 
+@pytest.mark.guarantee("P8", "C16")
 def test_emergency_overrides_a_denial(harness: Harness) -> None:
     """Emergencies are for when the patient cannot be asked. To opt out, have no summary."""
     denial = consent_of("anna", "hospital-b")
@@ -144,6 +147,7 @@ def test_one_open_emergency_per_organization_and_patient(harness: Harness) -> No
     assert harness.submit("nurse-b", emergency("again")) == OK
 
 
+@pytest.mark.guarantee("P40")
 @pytest.mark.parametrize("role", ["wholesaler", "regulator"])
 def test_only_treating_organizations_open_emergencies(harness: Harness, role: str) -> None:
     admin = f"admin-{role[0]}"
@@ -156,6 +160,7 @@ def test_only_treating_organizations_open_emergencies(harness: Harness, role: st
     assert harness.submit("curious", emergency("crash")) == OK
 
 
+@pytest.mark.guarantee("P40")
 def test_one_emergency_per_transaction(harness: Harness) -> None:
     harness.register("ben")
     both = (emergency("crash"), emergency("crash", "ben"))
@@ -165,6 +170,7 @@ def test_one_emergency_per_transaction(harness: Harness) -> None:
     assert [harness.submit("doctor-b", each) for each in both] == [OK, OK]
 
 
+@pytest.mark.guarantee("P40")
 def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
     harness.set_policies(Policies(emergencies_max=2))
     for patient in ("ben", "carl"):
@@ -191,6 +197,7 @@ def open_many(harness: Harness, clinician: str, count: int) -> list[str]:
     return codes
 
 
+@pytest.mark.guarantee("G20", "P40")
 def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness) -> None:
     assert harness.submit("doctor-b", emergency("crash"), EmergencyClose(CRASH)) == OK
     assert open_many(harness, "doctor-b", 10) == ["ok"] * 9 + ["emergency.share_used"]
@@ -199,6 +206,7 @@ def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness)
     assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.share_used"]
 
 
+@pytest.mark.guarantee("P40")
 def test_closing_a_colleagues_emergencies_cannot_use_up_their_share(harness: Harness) -> None:
     """The doctor opens access again each time that the nurse ends it, which uses the share."""
     closings = []
@@ -212,6 +220,7 @@ def test_closing_a_colleagues_emergencies_cannot_use_up_their_share(harness: Har
     assert open_many(harness, "doctor-b", 4) == open_many(harness, "nurse-b", 4) == ["ok"] * 4
 
 
+@pytest.mark.guarantee("P40")
 def test_only_blocking_a_clinician_frees_the_hospitals_limit(harness: Harness) -> None:
     harness.set_policies(Policies(emergencies_max=2))
     doctor = person("doctor-b")
@@ -267,6 +276,7 @@ def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> No
     assert harness.submit("nurse-a", emergency("late")) == OK
 
 
+@pytest.mark.guarantee("P40")
 def test_outsider_reviews_an_ended_emergency_once(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
     assert harness.submit("auditor-a", review()) == Result(
@@ -299,6 +309,7 @@ def test_reviewer_must_be_a_treating_organization_or_regulator(
     assert harness.submit("auditor-w", review()).code == "emergency.not_reviewer"
 
 
+@pytest.mark.guarantee("P40")
 @pytest.mark.parametrize("officer", ["auditor-b", "auditor-r"])
 def test_home_hospitals_emergency_is_reviewed_elsewhere(harness: Harness, officer: str) -> None:
     harness.submit("doctor-a", emergency("crash"))

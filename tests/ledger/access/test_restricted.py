@@ -31,6 +31,7 @@ def written(harness: Harness) -> None:
     assert harness.submit("gateway-a", put(RECORD, "first"), opening(ANNA, RESTRICTED)).ok
 
 
+@pytest.mark.guarantee("G17", "P37")
 def test_only_a_permission_that_names_the_category_covers_it(harness: Harness) -> None:
     assert harness.submit("gateway-a", LABELING).ok
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b", "general"))).ok
@@ -51,6 +52,7 @@ def test_denial_without_categories_covers_it(harness: Harness) -> None:
     assert decision(harness, "doctor-a", RECORD).why == "consent.denies"
 
 
+@pytest.mark.guarantee("G17")
 def test_new_version_cannot_lift_the_restriction(harness: Harness) -> None:
     assert harness.submit("gateway-a", LABELING).ok
     lifting = replace(LABELING, version=3, category=GENERAL)

@@ -42,6 +42,7 @@ def read(harness: Harness, patient: str, reader: str = "doctor-b") -> bytes:
     return logged(harness, claim)
 
 
+@pytest.mark.guarantee("P42")
 def test_reviews_are_listed_by_deadline_until_done(harness: Harness) -> None:
     for patient in PATIENTS:
         assert harness.submit("doctor-b", emergency("crash", patient)) == OK
@@ -87,6 +88,7 @@ def test_home_hospitals_cases_are_listed_for_other_members(harness: Harness) -> 
     assert tasks.disputes_open(harness.state, "regulator", limit=9) == ()
 
 
+@pytest.mark.guarantee("P42")
 def test_open_disputes_are_listed_oldest_first(harness: Harness) -> None:
     accesses = [read(harness, patient) for patient in PATIENTS]
     for patient, at in reversed(list(zip(PATIENTS, accesses, strict=True))):

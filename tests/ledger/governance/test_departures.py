@@ -101,6 +101,7 @@ def status(harness: Harness, name: str) -> str:
     return entry.status
 
 
+@pytest.mark.guarantee("L5")
 def test_rejects_signatures_and_cosignatures_of_a_former_member() -> None:
     harness = Harness()
     harness.register("anna")
@@ -260,6 +261,7 @@ def test_successor_must_agree(without_validator: Harness) -> None:
     assert status(harness, "p") == "declined"
 
 
+@pytest.mark.guarantee("L5", "P10")
 def test_departure_ends_epochs_the_former_member_could_open() -> None:
     harness = Harness()
     harness.register("anna", "gateway-b")

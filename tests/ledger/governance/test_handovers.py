@@ -59,6 +59,7 @@ def status(harness: Harness) -> str:
     return entry.status
 
 
+@pytest.mark.guarantee("G25")
 def test_keys_are_handed_over_only_after_the_vote(harness: Harness) -> None:
     assert decide(harness, removal(), STAYING[:-1]) == OK
     assert harness.submit("gateway-a", offer(1)).code == "handover.not_approved"
@@ -82,6 +83,7 @@ def test_declined_removal_accepts_no_keys(harness: Harness) -> None:
     assert harness.submit("gateway-a", offer(1)).code == "handover.not_approved"
 
 
+@pytest.mark.guarantee("G25")
 @pytest.mark.parametrize(
     ("lost", "offered", "is_complete"),
     [

@@ -45,6 +45,7 @@ def count_changes(harness: Harness, count: int) -> None:
     harness.state.entries[VALIDATOR_CHANGES.key()] = entry
 
 
+@pytest.mark.guarantee("G11")
 def test_validator_changes_its_key_at_most_four_times_in_30_days(harness: Harness) -> None:
     first_ms = harness.next_block.timestamp_ms
     use_all_key_changes(harness)
@@ -82,6 +83,7 @@ def test_last_changes_are_reserved_for_votes_which_can_still_replace_a_key(
     assert queries.validators(harness.state).key("wholesaler") == shown[0].readiness.consensus_key
 
 
+@pytest.mark.guarantee("G11")
 def test_no_vote_makes_the_lineage_longer_than_a_receipt_allows(harness: Harness) -> None:
     count_changes(harness, LINEAGE_MAX - 1)
     assert decide(harness, removal("out", "wholesaler", forced=True), OTHERS_THAN_W) == OK

@@ -407,6 +407,7 @@ def test_only_one_of_the_last_two_validators_is_removed(harness: Harness) -> Non
     assert voting(harness) == ("hospital-b",)
 
 
+@pytest.mark.guarantee("L10")
 def test_suspended_validator_stays_in_the_set_until_removed(harness: Harness) -> None:
     assert decide(harness, suspension("out", "wholesaler"), OTHERS_THAN_W) == OK
     assert voting(harness) == FIRST

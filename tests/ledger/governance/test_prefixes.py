@@ -55,6 +55,7 @@ def test_only_one_of_two_open_proposals_gets_a_prefix() -> None:
     assert chain.submit(VOTERS[0], vote("late")).code == OVERLAP
 
 
+@pytest.mark.guarantee("P21")
 def test_location_follows_its_prefix() -> None:
     chain, prefix = SupplyHarness(), PREFIXES["rival"]
     location = PartyRegister(f"{prefix}000013")

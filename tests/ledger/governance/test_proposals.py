@@ -305,6 +305,7 @@ def signed_by_b() -> Iterator[tuple[str, Action]]:
     yield "admin-b", vote("other")
 
 
+@pytest.mark.guarantee("L10", "P9", "P44")
 @pytest.mark.parametrize(("sender", "action"), list(signed_by_b()))
 def test_suspended_organization_cannot_sign(harness: Harness, sender: str, action: Action) -> None:
     harness.submit("admin-a", suspension("other", "wholesaler"))
@@ -317,6 +318,7 @@ def test_suspended_organization_cannot_sign(harness: Harness, sender: str, actio
     assert (refused.value.code, refused.value.field) == (SUSPENDED.code, SUSPENDED.field)
 
 
+@pytest.mark.guarantee("P9")
 def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> None:
     case = case_of("anna", "erasure")
     harness.submit("anna", erasure())
@@ -330,6 +332,7 @@ def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> No
     assert harness.submit("admin-b", StorageDeclare(None)) == OK
 
 
+@pytest.mark.guarantee("P44")
 def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> None:
     harness.register("bert", "gateway-b")
     guardian = appointment("guardian-b", "consent", new=True)
@@ -345,6 +348,7 @@ def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> No
     assert harness.submit("anna", again, approvals=[("bert", key("bert"))]) == OK
 
 
+@pytest.mark.guarantee("P44")
 def test_suspended_staff_cannot_cosign(harness: Harness) -> None:
     by_b = [("admin-b", key("admin-b"))]
     assert harness.submit("gateway-a", put(record_of("anna", "1")), approvals=by_b) == OK
@@ -354,6 +358,7 @@ def test_suspended_staff_cannot_cosign(harness: Harness) -> None:
     )
 
 
+@pytest.mark.guarantee("P9", "P44")
 def test_suspension_blocks_key_grants_until_lifted(harness: Harness) -> None:
     claim = access("1", RECORD, cited=FOR_B)
     harness.submit("doctor-b", claim)

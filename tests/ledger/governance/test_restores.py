@@ -79,6 +79,7 @@ def keys_of(harness: Harness, name: str) -> tuple[bytes, ...]:
     return queries.sender_keys(harness.state, person(name), harness.next_block.timestamp_ms)
 
 
+@pytest.mark.guarantee("G12", "L11")
 def test_restore_returns_a_stolen_member_to_its_owners(harness: Harness) -> None:
     harness.register("anna")
     assert harness.submit("gateway-a", put(record_of("anna", "x-ray"))) == OK
@@ -106,6 +107,7 @@ def test_restore_returns_a_stolen_member_to_its_owners(harness: Harness) -> None
     )
 
 
+@pytest.mark.guarantee("G14")
 def test_deciding_vote_does_the_same_work_however_much_the_thief_enrolled() -> None:
     def writes(enrolled: int) -> int:
         harness = Harness()
@@ -119,6 +121,7 @@ def test_deciding_vote_does_the_same_work_however_much_the_thief_enrolled() -> N
     assert writes(1) == writes(300) <= weight_of(vote("p"))
 
 
+@pytest.mark.guarantee("G12")
 def test_thief_cannot_act_in_the_deciding_block_or_cosign_later(harness: Harness) -> None:
     suspend(harness)
     assert decide(harness, restoration("p", A, CARD), OTHERS[:-1]) == OK
@@ -129,6 +132,7 @@ def test_thief_cannot_act_in_the_deciding_block_or_cosign_later(harness: Harness
     assert result.code == "approval.key_not_valid"
 
 
+@pytest.mark.guarantee("G12")
 def test_reinstatement_revives_no_one_and_a_second_restore_blocks_the_first(
     harness: Harness,
 ) -> None:
@@ -160,6 +164,7 @@ def test_blocked_staff_return_only_with_new_signing_keys(harness: Harness) -> No
     assert keys_of(harness, "doctor-a") == keys_of(harness, "ada") == (key("new").public,)
 
 
+@pytest.mark.guarantee("G12")
 def test_thiefs_key_recoveries_and_votes_are_void(harness: Harness) -> None:
     stolen, genuine = recovery("anna", "phone", "admin-a"), recovery("anna", "phone", ADMIN)
     harness.register("anna")
@@ -184,6 +189,7 @@ def test_thief_cannot_use_up_the_restored_members_limits(harness: Harness) -> No
     assert harness.submit(ADMIN, suspension("more", "wholesaler")) == OK
 
 
+@pytest.mark.guarantee("G14")
 def test_no_one_can_take_the_ids_on_a_restore_card(harness: Harness) -> None:
     harness.register("thief")
     keys = ProxyKeys(key(ADMIN).public, ENCRYPTION)
@@ -302,6 +308,7 @@ def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harne
     assert (grant_key(SERVICE), grant_key(SERVICE)) == ("ok", "key.granted_already")
 
 
+@pytest.mark.guarantee("G13")
 def test_successor_does_not_complete_a_suspended_members_key_recoveries(harness: Harness) -> None:
     harness.register("anna")
     stolen = recovery("anna", "thief", "admin-a")

@@ -116,6 +116,7 @@ def test_only_a_person_of_the_hospital_proposes(change: Change) -> None:
     assert change.harness.submit("gateway-a", again).code == "identity.exists"
 
 
+@pytest.mark.guarantee("G15", "P53")
 @every_kind
 def test_change_needs_the_signature_of_an_officer_with_a_wallet(change: Change) -> None:
     harness = change.harness
@@ -132,6 +133,7 @@ def test_change_needs_the_signature_of_an_officer_with_a_wallet(change: Change) 
     assert change.status == "proposed"
 
 
+@pytest.mark.guarantee("P54")
 @every_kind
 def test_approval_is_for_one_change_and_the_wait_follows_it(change: Change) -> None:
     harness, first = change.harness, Change(change.harness, change.kind)
@@ -181,6 +183,7 @@ def test_proof_of_a_new_key_is_not_the_patients_agreement(change: Change) -> Non
     assert (change.approve(), change.status) == ("ok", "waiting")
 
 
+@pytest.mark.guarantee("G15", "P53")
 @with_keys
 def test_denied_person_cannot_propose(change: Change) -> None:
     change.deny("doctor-a", purposes=("HPAYMT",))
@@ -197,6 +200,7 @@ def test_the_other_patient_also_denies_and_objects(change: Change) -> None:
 
 
 # Denying the hospital ends the permission that a join needs.
+@pytest.mark.guarantee("P53")
 @pytest.mark.parametrize("change", ["recovery", "merge", "separation"], indirect=True)
 def test_regulator_approves_if_the_patient_denies_the_hospital(change: Change) -> None:
     change.deny("hospital-a", purposes=("HRESCH",))
@@ -208,6 +212,7 @@ def test_regulator_approves_if_the_patient_denies_the_hospital(change: Change) -
     assert change.approve("auditor-r") == change.finish() == "ok"
 
 
+@pytest.mark.guarantee("P53")
 @every_kind
 @pytest.mark.parametrize("staff", ["doctor-a", "auditor-a"])
 @pytest.mark.parametrize("event", ["blocked", "suspended"])
@@ -248,6 +253,7 @@ def test_change_does_not_extend_to_an_id_that_was_merged_in_later(change: Change
     assert change.finish() == "identity.void"
 
 
+@pytest.mark.guarantee("P54")
 @with_keys
 def test_objection_in_the_last_block_of_the_wait_stops_the_change(change: Change) -> None:
     change.start()
@@ -258,6 +264,7 @@ def test_objection_in_the_last_block_of_the_wait_stops_the_change(change: Change
     assert [each.code for each in results] == ["ok", "identity.not_pending"]
 
 
+@pytest.mark.guarantee("G15", "P54")
 @with_keys
 def test_objection_stands_until_it_is_overruled(change: Change) -> None:
     earlier = Change(change.harness, change.kind)

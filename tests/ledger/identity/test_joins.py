@@ -75,6 +75,7 @@ def test_join_moves_only_the_joined_ids_records_to_the_patient(harness: Harness)
     assert harness.submit("gateway-b", move_of(harness, "twin")).code == OK
 
 
+@pytest.mark.guarantee("G15", "P50")
 def test_join_needs_an_active_permission_until_it_completes(harness: Harness) -> None:
     assert harness.approved("gateway-b", JOIN).code == OK
     assert harness.submit("anna", revoke(PERMISSION)).ok
@@ -120,6 +121,7 @@ def test_join_is_rejected_for_keys_holds_and_another_hospitals_patient(harness: 
         )
 
 
+@pytest.mark.guarantee("G15", "P50")
 def test_join_retires_the_first_id_and_gives_no_power_over_the_second(harness: Harness) -> None:
     assert harness.submit("gateway-b", registration("other")).ok
     assert harness.register("bert").ok

@@ -226,6 +226,7 @@ def test_admission_feed_cannot_merge_separated_patients(harness: Harness) -> Non
     assert harness.submit("gateway-a", merger("anna", "bert", None)).code == "identity.needs_person"
 
 
+@pytest.mark.guarantee("P55")
 def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None:
     carl = person("carl")
     assert harness.submit("gateway-a", registration("carl")).ok
@@ -279,6 +280,7 @@ def read(harness: Harness, record: bytes, actor: str = "doctor-a") -> bytes:
     return logged(harness, claim)
 
 
+@pytest.mark.guarantee("P51")
 def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> None:
     move = moving(harness)
     assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
@@ -293,6 +295,7 @@ def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> N
     assert harness.submit("gateway-a", RecordRetract(move.record, 3)).code == "scope.erased"
 
 
+@pytest.mark.guarantee("P56")
 def test_move_needs_a_completed_separation_that_lists_the_record(harness: Harness) -> None:
     move, for_carl = moving(harness), record_of("carl", "x-ray")
     harness.register("carl")
@@ -310,6 +313,7 @@ def test_move_needs_a_completed_separation_that_lists_the_record(harness: Harnes
         assert harness.submit("gateway-a", wrong).code == "record.not_separated"
 
 
+@pytest.mark.guarantee("P56")
 def test_move_is_a_logged_read_by_the_proposer(harness: Harness) -> None:
     move = moving(harness)
     by_admin = separation("anna", "bert", OLD, actor="admin-a")
@@ -322,6 +326,7 @@ def test_move_is_a_logged_read_by_the_proposer(harness: Harness) -> None:
     assert harness.submit("gateway-a", move).code == "record.not_readable"
 
 
+@pytest.mark.guarantee("P56")
 def test_denials_follow_moved_records_and_permissions_do_not(harness: Harness) -> None:
     move = moving(harness)
     denial = grant(consent_of("anna", "nurse-a"), "deny", categories=[IMAGING])

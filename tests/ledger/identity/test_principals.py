@@ -65,6 +65,7 @@ def test_only_administrators_enroll(harness: Harness) -> None:
         )
 
 
+@pytest.mark.guarantee("C2")
 def test_principal_ids_are_unique(harness: Harness) -> None:
     harness.submit("admin-a", enrollment("doctor-new"))
     for taken in ("doctor-new", "doctor-b", "admin-a"):
@@ -126,6 +127,7 @@ def test_category_opens_once_per_author(harness: Harness) -> None:
     assert harness.submit("ben", opening(person("anna"))).code == "owner.foreign"
 
 
+@pytest.mark.guarantee("L10")
 def test_old_key_expires_after_the_overlap(harness: Harness) -> None:
     old = key("doctor-a")
     result = harness.submit(

@@ -102,6 +102,7 @@ def test_staff_cannot_be_proxies(harness: Harness) -> None:
     assert taken.code == "principal.exists"
 
 
+@pytest.mark.guarantee("P18")
 def test_rejects_actions_beyond_the_proxys_scope(harness: Harness) -> None:
     scope = appointment("carol", "consent", categories=[IMAGING], new=True)
     harness.submit("anna", scope, approvals=COSIGNED)

@@ -110,6 +110,7 @@ def test_first_keys_need_an_officer_and_are_given_once(harness: Harness) -> None
     assert late.code == "patient.has_keys"
 
 
+@pytest.mark.guarantee("P55")
 def test_first_keys_cover_only_the_hospitals_records_until_the_wait_ends(
     provisional: Harness,
 ) -> None:
@@ -143,6 +144,7 @@ def test_recovery_does_not_shorten_the_wait_of_first_keys(provisional: Harness) 
     )
 
 
+@pytest.mark.guarantee("G16")
 @pytest.mark.parametrize(("first", "second"), [("auditor-a", "doctor-a"), ("admin-a", "auditor-a")])
 def test_taking_back_provisional_keys_needs_an_officer_and_a_second_person(
     provisional: Harness, first: str, second: str
@@ -196,6 +198,7 @@ def test_provisional_keys_grant_no_more_than_a_withdrawal_can_revoke(provisional
     assert refused.code == "identity.too_many_grants"
 
 
+@pytest.mark.guarantee("P52")
 def test_only_a_test_networks_service_gives_demo_keys_and_only_to_a_new_patient() -> None:
     demo, real = Harness(Parameters(**TESTNET_PARAMETERS)), Harness()
     own = first_keys("anna", "gateway-a")

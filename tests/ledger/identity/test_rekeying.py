@@ -29,6 +29,7 @@ NEW, NEWER = EncryptionKey(1, b"f" * 32), EncryptionKey(1, b"g" * 32)
 ENDED = Result("category.epoch_not_current", "actions[0].epoch")
 
 
+@pytest.mark.guarantee("L10")
 @pytest.mark.parametrize(
     ("author", "record"),
     [
@@ -62,6 +63,7 @@ def test_event_epochs_end_too() -> None:
     )
 
 
+@pytest.mark.guarantee("L10")
 def test_epoch_opened_during_the_overlap_ends_with_it(harness: Harness) -> None:
     assert harness.submit("admin-b", OrganizationRekey(NEW, 4 * BLOCK_MS)) == OK
     assert harness.submit("admin-a", OrganizationRekey(NEW, 0)) == OK

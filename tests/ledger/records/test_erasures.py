@@ -96,6 +96,7 @@ def erase(harness: Harness, **scope: bytes) -> None:
     assert entry.status == "erased"
 
 
+@pytest.mark.guarantee("C12", "C14", "C19")
 def test_erasure_is_blocked_by_a_hold_then_completed_and_attested(
     harness: Harness,
 ) -> None:
@@ -169,6 +170,7 @@ def test_first_tombstone_takes_effect_within_its_block(harness: Harness) -> None
     )
 
 
+@pytest.mark.guarantee("P35", "C18")
 def test_erased_hash_cannot_be_referenced_again(harness: Harness) -> None:
     harness.register("ben")
     erase(harness)
@@ -228,6 +230,7 @@ def test_erased_emergency_summary_cannot_be_opened(harness: Harness) -> None:
     assert harness.submit("doctor-b", emergency("again")).code == "scope.erased"
 
 
+@pytest.mark.guarantee("C18")
 def test_erases_key_grants_and_earlier_seals(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     claim = access("read", RECORD, cited=FOR_B)
@@ -272,6 +275,7 @@ def test_erases_records_written_earlier_in_the_same_block(harness: Harness) -> N
     assert queries.is_erased(harness.state, digest("late"))
 
 
+@pytest.mark.guarantee("C12", "C19")
 def test_retention_protects_organization_records_but_not_self_reports(
     harness: Harness,
 ) -> None:
@@ -367,6 +371,7 @@ def test_checks_who_approves_and_attests(harness: Harness) -> None:
     assert harness.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
 
 
+@pytest.mark.guarantee("C19")
 def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
     assert harness.submit("admin-a", hold(category=IMAGING)) == OK
     for held in (erasure(), erasure(category=IMAGING), erasure(record=SCAN)):

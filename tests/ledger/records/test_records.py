@@ -1,6 +1,7 @@
 """Record versions are consecutive, with a fixed author and owner (invariant 1 of
 docs/ledger.md)."""
 
+import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
@@ -57,6 +58,7 @@ def test_record_ids_are_unique(harness: Harness) -> None:
     assert harness.state.entries == before
 
 
+@pytest.mark.guarantee("C11")
 def test_versions_are_consecutive_and_all_are_kept(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("gateway-a", put(X_RAY, "one"))
@@ -119,6 +121,7 @@ def test_patient_cannot_write_about_others(harness: Harness) -> None:
     assert harness.submit("ben", put(X_RAY)) == Result("owner.foreign", "actions[0].record")
 
 
+@pytest.mark.guarantee("C11")
 def test_retraction_is_the_last_version(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("gateway-a", put(X_RAY))

@@ -56,6 +56,7 @@ def deny(harness: Harness, grantee: str, categories: tuple[bytes, ...] = ()) -> 
     assert harness.submit("gateway-a", rotation(1)) == OK
 
 
+@pytest.mark.guarantee("G4", "P45")
 @pytest.mark.parametrize("categories", [(), (GENERAL,)])
 @pytest.mark.parametrize("change", CHANGES)
 def test_only_a_reader_changes_a_record(
@@ -96,6 +97,7 @@ def test_denied_clinician_cannot_change_a_care_plan(
         assert harness.submit("nurse-a", action) == OK
 
 
+@pytest.mark.guarantee("P46")
 def test_member_that_does_not_treat_needs_permission_to_write(harness: Harness) -> None:
     consent = new_consent_id(ANNA, WHOLESALER, person("yes"))
     note, other = record_of("anna", "note"), record_of("anna", "other")
@@ -129,6 +131,7 @@ def test_writing_about_a_patient_is_not_a_care_relationship(harness: Harness) ->
         assert may_know_of(harness.state, person(name), ANNA, harness.timestamp_ms) == known
 
 
+@pytest.mark.guarantee("G4")
 def test_staff_erase_nothing_that_the_patient_did_not_ask_to_erase(harness: Harness) -> None:
     request = erasure(record=X_RAY)
     for name in ("doctor-a", "gateway-a", "admin-a", "auditor-a", "guardian-a", "auditor-r"):

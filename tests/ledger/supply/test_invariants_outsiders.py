@@ -3,6 +3,8 @@
 from collections import Counter
 from typing import Any
 
+import pytest
+
 from ledger.schema.goods import LOT, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
@@ -128,6 +130,7 @@ def play(accepted: Counter[str]) -> None:  # noqa: C901
         check_blocked(chain)
 
 
+@pytest.mark.guarantee("G23")
 def test_goods_are_conserved_and_nobody_takes_those_of_another_member() -> None:
     accepted = Counter[str]()
     for _ in range(campaign.rounds(5)):

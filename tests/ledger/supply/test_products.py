@@ -87,6 +87,7 @@ def test_the_manufacturer_shares_a_products_key(chain: SupplyHarness) -> None:
     )
 
 
+@pytest.mark.guarantee("G22", "P21")
 @pytest.mark.parametrize("prefix", ["4012345", "9521141"], ids=["a non-member's", "a member's"])
 def test_gs1_keys_are_registered_only_under_own_prefixes(chain: SupplyHarness, prefix: str) -> None:
     for action in (PartyRegister(f"{prefix}000014"), registration(f"1{prefix}000011")):
@@ -159,6 +160,7 @@ def test_assigned_location_stays_with_its_new_owner(chain: SupplyHarness) -> Non
     assert items.organization_at(chain.state, GLN) == "hospital"
 
 
+@pytest.mark.guarantee("G22")
 def test_only_owner_or_regulator_assigns_a_key(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
     for who, key, to, code in (

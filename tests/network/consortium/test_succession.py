@@ -27,6 +27,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
         yield own
 
 
+@pytest.mark.guarantee("P11")
 async def test_records_of_a_former_member_stay_readable_through_its_successor(
     network: Testnet,
 ) -> None:

@@ -155,6 +155,7 @@ def test_remote_prometheus_sees_that_the_database_is_down(node: Directory, tmp_p
         until(lambda: query(url, 'medlock_not_ready{reason="gateway.database"} == 1'))
 
 
+@pytest.mark.guarantee("H6")
 def test_port_on_the_network_needs_the_token_and_follows_a_new_certificate(
     node: Directory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -182,6 +183,7 @@ def test_port_on_the_network_needs_the_token_and_follows_a_new_certificate(
         idle.connect(("127.0.0.1", port))  # An open connection must not delay the stop.
 
 
+@pytest.mark.guarantee("H6")
 def test_unsafe_or_unusable_metrics_settings_stop_the_node_with_a_reason(node: Directory) -> None:
     def failure(listen: str, token: str | None = None) -> str:
         environ = {"MEDLOCK_METRICS_LISTEN": listen}

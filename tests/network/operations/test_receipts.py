@@ -52,6 +52,7 @@ async def receipt(network: Testnet, tmp_path: Path) -> SavedReceipt:
     return SavedReceipt(path, network.path / "genesis.json")
 
 
+@pytest.mark.guarantee("G7")
 def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     arguments = ("receipt", "verify", receipt.path, "--genesis", receipt.genesis_path)
     output = run([sys.executable, "-P", "-c", WITHOUT_NETWORK, *map(str, arguments)])
@@ -66,6 +67,7 @@ def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     medlock(*arguments, "--trusted", f"{proven.height}:{'0' * 64}", exit_code=7)
 
 
+@pytest.mark.guarantee("G7")
 def test_flipping_any_byte_invalidates_a_receipt(receipt: SavedReceipt) -> None:
     raw, genesis = receipt.raw, receipt.genesis
     for offset in range(len(raw)):

@@ -113,6 +113,7 @@ async def test_every_member_can_read_records_without_a_patient(
         assert list(map(stored, contents)) == expected
 
 
+@pytest.mark.guarantee("G3")
 def test_no_node_stores_personal_data_in_plaintext(
     uncompressed: Testnet, put: dict[str, Any], fhir: Path, tmp_path: Path
 ) -> None:

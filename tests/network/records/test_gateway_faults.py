@@ -72,6 +72,7 @@ async def grant_briefly(gateways: Gateways, case: Case) -> tuple[bytes, int]:
         valid_ms *= 2
 
 
+@pytest.mark.guarantee("P3", "P5", "P33")
 async def test_a_gateway_that_logged_no_access_cannot_decrypt(
     gateways: Gateways, tmp_path: Path
 ) -> None:
@@ -267,6 +268,7 @@ async def test_own_records_are_readable_without_a_quorum_and_logged_later(
     assert sum("urn:medlock:extension:deferred" in each for each in urls) == 2
 
 
+@pytest.mark.guarantee("P62", "C23")
 async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     gateways: Gateways,
 ) -> None:

@@ -108,6 +108,7 @@ def by_path(reply: Reply) -> dict[str, Any]:
     return {f"{each['resourceType']}/{each['id']}": bare(each) for each in reply.resources}
 
 
+@pytest.mark.guarantee("C21")
 @pytest.mark.parametrize("name", PATIENT_BUNDLES)
 async def test_a_bundle_is_read_back_unchanged(scenario: Scenario, name: str) -> None:
     loaded = scenario.loaded[name]
@@ -118,6 +119,7 @@ async def test_a_bundle_is_read_back_unchanged(scenario: Scenario, name: str) ->
     assert by_path(reply) == loaded.expected
 
 
+@pytest.mark.guarantee("P7", "P34")
 async def test_consent_allows_reading_and_revocation_ends_it(
     scenario: Scenario, tmp_path: Path
 ) -> None:
@@ -188,6 +190,7 @@ async def test_consent_allows_reading_and_revocation_ends_it(
         )
 
 
+@pytest.mark.guarantee("P39")
 async def test_an_emergency_opens_the_summary_and_nothing_else(
     scenario: Scenario, tmp_path: Path
 ) -> None:
@@ -291,6 +294,7 @@ async def test_a_care_plan_shows_the_patients_response(scenario: Scenario) -> No
     assert answered["answeredBy"]["valueReference"]["reference"] == f"Patient/{pseudonym}"
 
 
+@pytest.mark.guarantee("P59")
 @pytest.mark.parametrize("name", PATIENT_BUNDLES)
 async def test_searches_find_every_resource_only_for_authorized_readers(
     scenario: Scenario, name: str
@@ -330,6 +334,7 @@ async def test_searches_find_every_resource_only_for_authorized_readers(
         assert (await gateways.get(B, path, "doctor-b")).status == 403
 
 
+@pytest.mark.guarantee("P35")
 async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     scenario: Scenario, tmp_path: Path
 ) -> None:
@@ -372,6 +377,7 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     assert verified["height"] >= (await network.get(A))["height"] - 1
 
 
+@pytest.mark.guarantee("P2", "P6", "P61")
 async def test_no_personal_data_appears_in_errors_metrics_or_files(scenario: Scenario) -> None:
     gateways, network = scenario.gateways, scenario.network
     strings = {

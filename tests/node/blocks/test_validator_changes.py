@@ -81,6 +81,7 @@ def error_code(receipt: bytes) -> str:
     return refused.value.code
 
 
+@pytest.mark.guarantee("L10")
 def test_only_the_new_key_counts_after_a_rotation(chain: Chain) -> None:
     chain.commit(chain.signed("admin-a", announcement(chain, "hospital-a", 1)))
     by_the_old_key = plain(chain)
@@ -148,6 +149,7 @@ def test_export_with_validator_changes_verifies(chain: Chain) -> None:
     assert (verified.height, verified.rejected) == (6, 0)
 
 
+@pytest.mark.guarantee("C21")
 def test_export_certified_by_the_old_validators_does_not_verify(chain: Chain) -> None:
     admit_regulator(chain)
     chain.commit(plain(chain), seals=FIRST[:2])

@@ -29,6 +29,7 @@ def store(four: Cluster, name: str) -> AttachmentStore:
     return four.nodes[name].node.parts.attachments
 
 
+@pytest.mark.guarantee("C13")
 async def test_upload_replicates_before_a_transaction_names_it(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         digest = sha256(LARGE).digest()

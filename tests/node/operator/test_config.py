@@ -194,6 +194,7 @@ def test_development_settings_require_a_development_node(tmp_path: Path, switch:
     assert config.clock_offset_ms == 11_000 or config.p2p_latency_ms == 20
 
 
+@pytest.mark.guarantee("P52")
 def test_patient_wallets_require_a_development_node(tmp_path: Path) -> None:
     assert refused(tmp_path, '[gateway]\npatient_wallets = "wallets"').code == "E005"
 
@@ -245,6 +246,7 @@ numbers = { "" = "urn:mrn" }
 """
 
 
+@pytest.mark.guarantee("H7")
 @pytest.mark.parametrize(
     ("old", "new", "explanation"),
     [

@@ -114,6 +114,7 @@ def test_rejects_a_key_file_that_others_can_read(tmp_path: Path, name: str) -> N
     assert code_of(caught) == "E010"
 
 
+@pytest.mark.guarantee("P2", "C5")
 def test_keys_require_their_passphrase(tmp_path: Path) -> None:
     directory = Directory(tmp_path / "node")
     directory.create()

@@ -59,6 +59,7 @@ def test_event_is_one_json_line_with_its_fields(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.guarantee("P6", "P61")
 @pytest.mark.parametrize("log_format", ["json", "text"])
 def test_bytes_long_strings_and_structures_are_redacted(tmp_path: Path, log_format: str) -> None:
     log = log_to(tmp_path, log_format)
@@ -73,6 +74,7 @@ def test_bytes_long_strings_and_structures_are_redacted(tmp_path: Path, log_form
         assert shown in text
 
 
+@pytest.mark.guarantee("P6")
 def test_third_party_exceptions_show_location_but_no_message(tmp_path: Path) -> None:
     log = log_to(tmp_path)
     error = caught(KeyError(NAME))

@@ -84,6 +84,7 @@ def test_r01_votes_for_two_blocks_never_decide_both(perturbation: Perturbation) 
             assert decided[0] or share < enough, f"n = {n}: a quorum does not decide"
 
 
+@pytest.mark.guarantee("G1")
 @pytest.mark.parametrize("n", [5, 6])
 def test_r01_equivocating_primary_does_not_fork_the_chain(
     n: int, perturbation: Perturbation

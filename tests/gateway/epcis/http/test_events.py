@@ -56,6 +56,7 @@ async def test_other_members_can_read_consortium_events(harness: Harness) -> Non
         assert events_in(await neighbor.get(f"/bizSteps/{each}/events"))
 
 
+@pytest.mark.guarantee("P9", "P44")
 @pytest.mark.threads
 async def test_suspended_member_gets_no_events_until_reinstated(
     harness: Harness, monkeypatch: pytest.MonkeyPatch

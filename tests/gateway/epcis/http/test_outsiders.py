@@ -71,6 +71,7 @@ async def rejection_code(market: Market, client: EpcisClient, event: dict[str, A
     return code
 
 
+@pytest.mark.guarantee("G23")
 async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market: Market) -> None:
     destroying = events.receiving("hospital-b", PACKS, AT_MS + 1) | {"bizStep": "destroying"}
     file = supplier_file(*outsiders.delivery(PACKS, "hospital-b"), destroying)

@@ -42,6 +42,7 @@ VALUES = {
 }
 
 
+@pytest.mark.guarantee("P25")
 @pytest.mark.slow
 async def test_no_supply_route_reveals_the_patient(harness: Harness) -> None:
     client = EpcisClient(harness.a)

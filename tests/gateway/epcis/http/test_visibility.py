@@ -54,6 +54,7 @@ def shipment(number: int, **more: Any) -> dict[str, Any]:
     )
 
 
+@pytest.mark.guarantee("P67")
 async def test_parties_only_event_is_hidden_from_other_members(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -151,6 +152,7 @@ async def test_rejects_an_unknown_visibility(market: Market, path: str, asked: s
     assert market.entry(1) is None
 
 
+@pytest.mark.guarantee("P71")
 async def test_hidden_serial_numbers_become_tags(
     market: Market, caplog: pytest.LogCaptureFixture
 ) -> None:

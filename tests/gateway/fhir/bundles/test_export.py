@@ -82,6 +82,7 @@ def assert_complete(resources: list[Any]) -> None:
         assert (error := validate(parsed)) is None, error.issues
 
 
+@pytest.mark.guarantee("G5")
 async def test_other_authors_records_need_a_permission_that_names_the_purpose(
     harness: Harness,
 ) -> None:
@@ -121,6 +122,7 @@ async def seal_at_b(harness: Harness, owner: bytes, resource: Any) -> None:
     await harness.finish(builder)
 
 
+@pytest.mark.guarantee("G5")
 async def test_research_files_do_not_lead_back_to_the_chain(harness: Harness) -> None:
     a, b = harness.a, harness.b
     owners = [(await register(harness, it, purposes=("HRESCH",)))[0] for it in "ABCDEF"]
@@ -180,6 +182,7 @@ async def test_research_files_do_not_lead_back_to_the_chain(harness: Harness) ->
     assert not {each["id"] for each in others} & {each["id"] for each in found}
 
 
+@pytest.mark.guarantee("G5")
 async def test_research_files_resist_encoded_ids_chosen_ids_and_sorting(harness: Harness) -> None:
     a, b = harness.a, harness.b
     ann, consent = await register(harness, "Ann", purposes=("HRESCH",))
@@ -260,6 +263,7 @@ async def enroll_at_b(harness: Harness, name: str) -> None:
     await harness.finish(builder)
 
 
+@pytest.mark.guarantee("G5")
 @pytest.mark.parametrize("purpose", ["HRESCH", "HOPERAT"])
 async def test_a_download_decides_again(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, purpose: Any
@@ -297,6 +301,7 @@ async def test_a_download_decides_again(
     assert len(await download(b, listed["output"])) == 1
 
 
+@pytest.mark.guarantee("G5")
 async def test_an_erasure_or_a_suspension_applies_to_a_finished_job(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

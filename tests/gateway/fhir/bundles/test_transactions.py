@@ -17,6 +17,7 @@ def locations(reply: Any) -> list[str]:
     return [each["response"]["location"] for each in reply.document["entry"]]
 
 
+@pytest.mark.guarantee("C21")
 @needs_samples
 @pytest.mark.parametrize("name", ["Liz_Conn.json", "hospitalInformation.json"])
 async def test_every_resource_reads_back_unchanged(harness: Harness, name: str) -> None:

@@ -3,6 +3,8 @@
 import json
 from typing import Any
 
+import pytest
+
 from client import endpoints
 from client.builder import Provision
 from client.crypto.category import Recipient
@@ -27,6 +29,7 @@ def binary(pseudonym: bytes, **more: Any) -> Any:
     return {"resourceType": "Binary", **content, **more}
 
 
+@pytest.mark.guarantee("P45")
 async def test_denied_clinician_changes_nothing_by_any_interaction(harness: Harness) -> None:
     a, (liz, wallet) = harness.a, await harness.liz()
     stored = (await a.post("/Observation", about(liz, identifier=[{"value": "x"}]))).document
@@ -65,6 +68,7 @@ async def test_denied_clinician_changes_nothing_by_any_interaction(harness: Harn
     assert (await a.put(url, changed, who="service")).status == 200
 
 
+@pytest.mark.guarantee("P45")
 async def test_chain_and_provenance_name_the_writer(harness: Harness) -> None:
     a, (liz, _) = harness.a, await harness.liz()
     clinician, service = (a.staff[each].principal for each in ("clinician", "service"))
@@ -93,6 +97,7 @@ async def test_chain_and_provenance_name_the_writer(harness: Harness) -> None:
     assert (last.retracted, last.actor) == (True, clinician)
 
 
+@pytest.mark.guarantee("G4")
 async def test_every_resource_names_its_true_author(harness: Harness) -> None:
     a, b, (liz, wallet) = harness.a, harness.b, await harness.liz()
     forged = {"source": A}
@@ -184,6 +189,7 @@ async def test_device_or_medication_is_public_only_with_a_tag(harness: Harness) 
         assert (await harness.b.get(url)).status == 200
 
 
+@pytest.mark.guarantee("P47")
 async def test_author_without_permission_sees_only_its_own_entries(harness: Harness) -> None:
     a, b, (liz, _) = harness.a, harness.b, await harness.liz()
     plans = {each.member: liz + each.gateway.submitter.owner for each in (a, b)}

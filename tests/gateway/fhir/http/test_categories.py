@@ -81,6 +81,7 @@ def configure(harness: Harness, **settings: Any) -> None:
     harness.a.gateway.category_rules = replace(harness.a.gateway.category_rules, **settings)
 
 
+@pytest.mark.guarantee("P38")
 async def test_allergies_and_active_medication_reach_the_emergency_summary(
     harness: Harness,
 ) -> None:
@@ -276,6 +277,7 @@ async def test_label_on_a_bundle_restricts_its_entries(harness: Harness, kind: s
     assert categories(harness, *written) == [RESTRICTED, RESTRICTED]
 
 
+@pytest.mark.guarantee("P37")
 async def test_nothing_lifts_a_restriction(harness: Harness) -> None:
     _, _, liz = await liz_of(harness)
     plain = about("AllergyIntolerance", liz, id="a-1")
@@ -295,6 +297,7 @@ async def test_nothing_lifts_a_restriction(harness: Harness) -> None:
     assert categories(harness, first, second) == [RESTRICTED, RESTRICTED]
 
 
+@pytest.mark.guarantee("G17", "P37")
 async def test_later_label_reseals_every_version_and_erases_the_old_ciphertext(
     harness: Harness,
 ) -> None:
@@ -370,6 +373,7 @@ async def test_binaries_follow_a_label_whenever_they_are_posted(harness: Harness
         assert (await harness.a.get(f"/{each}")).body == b"notes"
 
 
+@pytest.mark.guarantee("P37")
 async def test_reader_without_permission_gets_no_sign_of_restricted_records(
     harness: Harness,
 ) -> None:

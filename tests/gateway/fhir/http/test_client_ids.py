@@ -84,6 +84,7 @@ async def records(harness: Harness, *resources: Any) -> list[bytes]:
     return [bytes.fromhex(each.split("/")[1]) for each in located]
 
 
+@pytest.mark.guarantee("P66")
 async def test_id_of_an_erased_record_is_never_used_again(harness: Harness) -> None:
     liz, first, second = patient("Liz", id="1"), *(observation("Patient/1", id=it) for it in "ab")
     _, record, _ = await records(harness, liz, first, second)

@@ -41,6 +41,7 @@ async def test_history_pages_list_every_version(harness: Harness) -> None:
     assert (await harness.b.get(f"{path}/_history?_count=1")).status == 403
 
 
+@pytest.mark.guarantee("P31")
 async def test_lists_enforce_scopes_and_require_people_to_name_a_patient(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -141,6 +141,7 @@ async def logged_by(
     return harness.accesses(liz)[before:]
 
 
+@pytest.mark.guarantee("P28")
 async def test_every_route_logs_an_answer_that_depends_on_content(harness: Harness) -> None:
     liz, _ = await harness.liz()
     record = (await harness.a.get(f"/Observation?patient={liz.hex()}")).resources[0]["id"]
@@ -183,6 +184,7 @@ async def test_writes_do_not_reveal_the_type_of_a_deleted_record(harness: Harnes
     assert right == wrong == [204, 410, 410, 200, 422]
 
 
+@pytest.mark.guarantee("P29")
 async def test_denials_do_not_depend_on_content(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     written = observation(f"Patient/{liz.hex()}", id="height")
@@ -250,6 +252,7 @@ async def test_lookups_and_unnamed_patients_are_not_logged(harness: Harness) -> 
         assert len(await logged_by(harness, liz, path, who="service")) == entries, query
 
 
+@pytest.mark.guarantee("P28")
 async def test_criteria_reach_only_the_patients_who_are_logged(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -283,6 +286,7 @@ async def test_repeated_search_relies_on_its_entry_only_while_the_node_is_curren
     assert (await harness.b.get(count)).reason == "network.no_quorum"
 
 
+@pytest.mark.guarantee("P28")
 @pytest.mark.parametrize("who", ["clinician", "service"])
 async def test_records_whose_access_cannot_be_logged_are_not_searched(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, who: str
@@ -337,6 +341,7 @@ def test_few_places_use_the_index_without_logging() -> None:
     }
 
 
+@pytest.mark.guarantee("G18")
 @pytest.mark.parametrize("is_cut_off", [False, True])
 async def test_unlogged_search_is_not_answered_from_before_a_revocation(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, *, is_cut_off: bool

@@ -67,6 +67,7 @@ async def test_unchanged_update_keeps_its_version_and_logs_a_read(harness: Harne
         assert len(harness.accesses(bytes.fromhex(liz["id"])[:16])) > count
 
 
+@pytest.mark.guarantee("P32")
 async def test_writes_reveal_nothing_to_callers_who_may_not_read(harness: Harness) -> None:
     path, liz = await created(harness, patient("Liz"))
     owner = bytes.fromhex(liz["id"])[:16]

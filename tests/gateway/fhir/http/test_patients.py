@@ -32,6 +32,7 @@ async def test_identifier_order_does_not_matter(harness: Harness) -> None:
     assert pseudonym(await post(harness, first)) == pseudonym(await post(harness, turned))
 
 
+@pytest.mark.guarantee("P51")
 @pytest.mark.parametrize(
     ("other", "element"),
     [
@@ -74,6 +75,7 @@ async def test_concurrent_creates_yield_one_patient(harness: Harness) -> None:
     assert {each.reason for each in replies if each.status >= 400} == {"patient.another_person"}
 
 
+@pytest.mark.guarantee("P51")
 async def test_update_cannot_turn_a_patient_into_another_person(harness: Harness) -> None:
     made = (await post(harness, person("Father", "7"))).document
     path = f"/Patient/{made['id']}"
@@ -142,6 +144,7 @@ async def test_patient_number_can_be_reassigned(harness: Harness) -> None:
     }
 
 
+@pytest.mark.guarantee("P3", "C22")
 async def test_pseudonyms_and_categories_are_independent_of_personal_details(
     harness: Harness,
 ) -> None:
@@ -154,6 +157,7 @@ async def test_pseudonyms_and_categories_are_independent_of_personal_details(
     assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 4
 
 
+@pytest.mark.guarantee("G16")
 @pytest.mark.parametrize("way", ["update", "second resource", "removal"])
 async def test_person_cannot_change_the_numbers_of_a_patient_with_keys(
     harness: Harness, way: str

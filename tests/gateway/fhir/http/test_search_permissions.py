@@ -30,6 +30,7 @@ async def total(hospital: Hospital, query: str = "code=8302-2", who: str = "serv
     return int(reply.document["total"])
 
 
+@pytest.mark.guarantee("P4", "P23")
 async def test_search_right_after_a_revocation_finds_nothing(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     consent = await harness.grant(wallet)
@@ -38,6 +39,7 @@ async def test_search_right_after_a_revocation_finds_nothing(harness: Harness) -
     assert await total(harness.b) == 0
 
 
+@pytest.mark.guarantee("P23")
 async def test_data_period_and_consent_expiry_limit_a_search(harness: Harness) -> None:
     liz, wallet = await harness.liz()
     harness.clock.now_s += 10
@@ -52,6 +54,7 @@ async def test_data_period_and_consent_expiry_limit_a_search(harness: Harness) -
     assert await total(harness.b) == 0
 
 
+@pytest.mark.guarantee("P8", "P23")
 async def test_denial_hides_the_hospitals_own_records_from_one_clinician(
     harness: Harness,
 ) -> None:

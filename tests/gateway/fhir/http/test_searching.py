@@ -115,6 +115,7 @@ async def test_everything_returns_a_whole_bundle_in_pages(harness: Harness) -> N
     assert included.status == 200
 
 
+@pytest.mark.guarantee("P27")
 async def test_clinicians_must_name_a_patient(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -145,6 +146,7 @@ async def test_clinicians_must_name_a_patient(
     assert f"{reader} searched for Patient by family: 1 found" in caplog.messages
 
 
+@pytest.mark.guarantee("P30")
 async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> None:
     """A clinician's search for one patient, or for none, reveals nothing about other patients."""
     clinic = {"resourceType": "Organization", "name": "A Clinic"}
@@ -205,6 +207,7 @@ async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> 
             assert any(each[:32] in listed.body.decode() for each in ids.values()), query
 
 
+@pytest.mark.guarantee("P27")
 async def test_details_that_match_many_patients_are_denied(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -79,6 +79,7 @@ async def test_number_names_a_patient_in_the_same_bundle(harness: Harness) -> No
     assert owner(made) == owner(bob)
 
 
+@pytest.mark.guarantee("P24")
 @pytest.mark.slow
 async def test_rejects_every_ambiguous_subject(harness: Harness, known: Known) -> None:
     contained = {"contained": [{"resourceType": "Patient", "id": "p"}]}
@@ -101,6 +102,7 @@ async def test_rejects_every_ambiguous_subject(harness: Harness, known: Known) -
             assert failure(alone) == failure(in_bundle) == expected, (kind, subject)
 
 
+@pytest.mark.guarantee("P24")
 @pytest.mark.slow
 async def test_clinical_resources_never_belong_to_the_organization(
     harness: Harness, known: Known
@@ -178,6 +180,7 @@ async def test_only_patient_in_a_bundle_owns_resources_without_a_subject(
         assert failure(reply) == (400, "bundle.no_patient")
 
 
+@pytest.mark.guarantee("P24")
 async def test_rejects_a_resource_about_several_patients(harness: Harness, known: Known) -> None:
     both = to(known.liz), to(known.bob)
     inner = observation(known.bob, id="o")

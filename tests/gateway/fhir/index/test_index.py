@@ -145,6 +145,7 @@ def test_colliding_ids_lose_nothing_and_never_appear_in_tokens(
     assert pages[0] == pages[1]
 
 
+@pytest.mark.guarantee("P59")
 def test_history_lists_each_visible_version_once(archive: Archive) -> None:
     archive.put("bob", "Observation", BOB)
     archive.put("bob", "Observation", BOB, at_ms=NOW_MS + 5)

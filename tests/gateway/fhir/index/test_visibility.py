@@ -236,6 +236,7 @@ def _filled(database: Database, data: list[SearchItem]) -> Stored:
     return index
 
 
+@pytest.mark.guarantee("P59")
 def test_hidden_records_do_not_affect_results(database: Database, evaluation: str) -> None:
     @settings(max_examples=30, deadline=None)
     @given(
@@ -254,6 +255,7 @@ def test_hidden_records_do_not_affect_results(database: Database, evaluation: st
     run()
 
 
+@pytest.mark.guarantee("P4", "P59")
 def test_no_search_follows_a_hidden_resource(database: Database, evaluation: str) -> None:
     """Random resources rarely form a chain, so this builds one and hides each link in turn."""
     person, visit, _ = (each.hex() for each in RECORDS[:3])

@@ -52,6 +52,7 @@ def excursion(chain: SupplyHarness, item: str) -> ExcursionEntry | None:
     return None if raw is None else EXCURSION.decode(raw)
 
 
+@pytest.mark.guarantee("P72")
 def test_exposure_over_the_budget_places_a_hold(cold: SupplyHarness) -> None:
     assert report(cold, 0, 20) == OK
     assert report(cold, 20, 80, **WARM) == OK

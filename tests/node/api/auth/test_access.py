@@ -146,6 +146,7 @@ def test_only_the_listed_routes_are_public() -> None:
     )
 
 
+@pytest.mark.guarantee("C1")
 @pytest.mark.parametrize("route", GUARDED, ids=lambda route: route.name)
 async def test_protected_routes_deny_missing_and_invalid_tokens(node: Node, route: Route) -> None:
     for headers in ({}, {"Authorization": "Bearer x"}, {"Authorization": "Basic eDp4"}):
@@ -154,6 +155,7 @@ async def test_protected_routes_deny_missing_and_invalid_tokens(node: Node, rout
         assert reply.headers["WWW-Authenticate"].startswith("Bearer")
 
 
+@pytest.mark.guarantee("P5", "C1")
 async def test_every_route_admits_exactly_the_expected_callers(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient)
     await node.solo.committed_now(registration)
@@ -249,6 +251,7 @@ async def test_another_members_administrator_cannot_operate_this_node(node: Node
     assert (reply.status, reply.document["error"]) == (400, "invalid_scope")
 
 
+@pytest.mark.guarantee("C1")
 def test_route_without_an_access_rule_prevents_startup(
     consortium: Consortium, tmp_path: Path
 ) -> None:

@@ -40,6 +40,7 @@ def claims_of(node: Node, **changed: Any) -> dict[str, Any]:
     return {name: value for name, value in (claims | changed).items() if value is not None}
 
 
+@pytest.mark.guarantee("C8")
 async def test_assertion_works_only_once(node: Node) -> None:
     assertion = node.assertion(node.cast.clinician)
     assert (await node.sign_in(assertion)).status == 200
@@ -67,6 +68,7 @@ async def test_assertion_cannot_be_replayed_after_a_restart(node: Node) -> None:
         assert (await again.sign_in(fresh)).status == 200
 
 
+@pytest.mark.guarantee("H5")
 @pytest.mark.parametrize("stored", ["kept", "damaged"])
 async def test_assertion_without_iat_works_only_once_across_restarts(
     node: Node, tmp_path: Path, stored: str
@@ -199,6 +201,7 @@ async def test_denies_hmac_with_the_public_key_and_algorithm_none(node: Node) ->
         assert (await node.sign_in(assertion)).code == "auth.algorithm"
 
 
+@pytest.mark.guarantee("C8")
 async def test_unknown_callers_and_bad_signatures_get_the_same_response(node: Node) -> None:
     unenrolled = await node.sign_in(node.assertion(node.cast.unenrolled))
     wrong = await node.sign_in(node.assertion(node.cast.clinician, SigningKey(b"w" * 32)))
@@ -222,6 +225,7 @@ def test_one_member_cannot_fill_the_memory_of_used_assertions() -> None:
     once.use(Claims(b"a" * 16, "one more", 0.0), "greedy", 1_000.0)
 
 
+@pytest.mark.guarantee("C4")
 async def test_token_expires_after_five_minutes(node: Node) -> None:
     token = await node.token(node.cast.clinician)
     headers = {"Authorization": f"Bearer {token}"}
@@ -233,6 +237,7 @@ async def test_token_expires_after_five_minutes(node: Node) -> None:
     assert "invalid_token" in reply.headers["WWW-Authenticate"]
 
 
+@pytest.mark.guarantee("C4")
 async def test_rotating_a_key_invalidates_its_tokens(node: Node) -> None:
     newcomer = node.transactions.newcomer()
     await node.solo.committed_now(node.transactions.enroll(newcomer))

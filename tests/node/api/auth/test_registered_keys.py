@@ -195,6 +195,7 @@ async def test_the_principal_has_to_be_on_the_ledger(registry: Registry) -> None
     assert await registry.opens(await registry.token(newcomer))
 
 
+@pytest.mark.guarantee("C4")
 async def test_disabling_a_principal_invalidates_its_registered_keys_tokens(
     registry: Registry, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -95,6 +95,7 @@ def is_permitted(node: Node, wallet: Wallet, record: bytes) -> bool:
         )
 
 
+@pytest.mark.guarantee("P4", "P13", "P14", "P26")
 async def test_caller_without_access_cannot_detect_the_patient(
     node: Node, people: dict[str, Wallet]
 ) -> None:
@@ -145,6 +146,7 @@ async def test_caller_without_access_cannot_detect_the_patient(
             assert (reply.status, reply.body) == (404, nobody.body), (name, route.name)
 
 
+@pytest.mark.guarantee("P26")
 async def test_raw_state_reveals_no_more_than_the_routes(
     node: Node, people: dict[str, Wallet]
 ) -> None:

@@ -1,5 +1,7 @@
 """A patient's consents, accesses to their data, and current access decisions, over HTTP."""
 
+import pytest
+
 from chain.document import from_document
 from client.builder import AccessClaim, Provision
 from client.models.patients import ExplainedDecision
@@ -62,6 +64,7 @@ async def test_only_the_patient_sees_the_exemptions_of_a_denial(
     assert (last["code"], last["consent"]) == ("permission", narrower.hex())
 
 
+@pytest.mark.guarantee("P14", "C14", "C17")
 async def test_lists_accesses_in_time_order(node: Node) -> None:
     owner, record = await with_a_record(node)
     ids = []
@@ -87,6 +90,7 @@ async def test_lists_accesses_in_time_order(node: Node) -> None:
     assert (entry.purpose, entry.records) == ("TREAT", (record,))
 
 
+@pytest.mark.guarantee("P14", "P48", "C17")
 async def test_patient_sees_who_read_their_record(node: Node) -> None:
     """The log has the role, organization and time, and the name if the organization sealed it."""
     owner, record = await with_a_record(node)

@@ -123,6 +123,7 @@ async def break_the_glass(node: Node, patient: Wallet, times: int = 1) -> str:
     return cases[0].hex()
 
 
+@pytest.mark.guarantee("P14", "P58")
 async def test_patient_is_alerted_only_to_their_own_break_glass_access(node: Node) -> None:
     cast = node.cast
     case = await break_the_glass(node, cast.patient)
@@ -142,6 +143,7 @@ async def test_patient_is_alerted_only_to_their_own_break_glass_access(node: Nod
     assert [each.document["subject"] for each in reported] == [case, other]
 
 
+@pytest.mark.guarantee("P58")
 async def test_patient_is_alerted_to_reads_and_key_changes(node: Node) -> None:
     patient, clinician = node.cast.patient, node.cast.clinician
     registered, (record,) = node.transactions.register(patient, b"content")
@@ -192,6 +194,7 @@ async def test_rejected_transaction_causes_no_alert(node: Node) -> None:
     assert heard[2].document["result"]["code"] == "emergency.open_already"
 
 
+@pytest.mark.guarantee("P41")
 async def test_emergency_surge_causes_its_own_alert(node: Node) -> None:
     registered, _ = node.transactions.register(node.cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok

@@ -13,6 +13,7 @@ from tests.node.api.helpers import committed
 from tests.node.api.solo import ME
 
 
+@pytest.mark.guarantee("P54")
 @pytest.mark.parametrize("kind", ["merge", "separate"])
 async def test_every_id_concerned_is_alerted_and_sees_the_change(node: Node, kind: str) -> None:
     cast = node.cast

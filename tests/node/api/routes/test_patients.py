@@ -57,6 +57,7 @@ def patients(node: Node) -> TransactionBuilder:
     return node.transactions.builder(node.cast.patient)
 
 
+@pytest.mark.guarantee("P14")
 async def test_lists_requests_with_the_patients_response(node: Node) -> None:
     owner, _ = await with_a_record(node)
     asked = []

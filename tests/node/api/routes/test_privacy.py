@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from chain.keys import Suite
 from client.builder import AccessClaim, TransactionBuilder
 from client.crypto.category import Recipient
@@ -43,6 +45,7 @@ def opening(node: Node, patient: Wallet, clinician: Wallet | None = None) -> Tra
     return builder
 
 
+@pytest.mark.guarantee("P13", "P42", "C6")
 async def test_auditor_lists_staff_accesses_by_person_and_time(node: Node) -> None:
     _, record = await with_a_record(node)
     patient, reader = node.cast.patient.principal, node.cast.clinician.principal
@@ -110,6 +113,7 @@ async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
     assert (reply.code, reply.document.get("emergency")) == ("emergency.review_overdue", due["id"])
 
 
+@pytest.mark.guarantee("P13")
 async def test_another_organizations_tasks_are_denied(node: Node) -> None:
     for name in (route.path.rpartition("/")[2] for route in PRIVACY_ROUTES):
         reply = await node.get(f"{OTHER}/{name}", node.cast.auditor)

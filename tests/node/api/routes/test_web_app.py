@@ -64,6 +64,7 @@ STRANGERS = (
 )
 
 
+@pytest.mark.guarantee("H11")
 async def test_demo_keys_are_served_only_to_a_test_networks_own_page_on_this_machine(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -252,6 +252,7 @@ async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, .
     ]
 
 
+@pytest.mark.guarantee("C8")
 async def test_rejects_invalid_transactions(node: Node) -> None:
     for name, raw, attachments, code in await transaction_cases(node):
         reply = await node.submit(raw, attachments)
@@ -292,6 +293,7 @@ async def test_validates_wait_and_timeout(node: Node) -> None:
         assert reply.document["field"].startswith("query")
 
 
+@pytest.mark.guarantee("P6", "P61")
 async def test_unexpected_error_is_an_incident_without_request_data(
     node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:

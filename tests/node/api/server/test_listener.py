@@ -45,6 +45,7 @@ async def raw(node: Node, *pieces: bytes) -> bytes:
     return answer
 
 
+@pytest.mark.guarantee("P1", "C9")
 @pytest.mark.parametrize("listen", ["0.0.0.0:0", "[::]:0", "10.0.0.1:0", "example.org:0"])
 async def test_requires_tls_except_on_loopback(solo: Solo, listen: str) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
@@ -65,6 +66,7 @@ async def test_reports_address_in_use(node: Node, solo: Solo) -> None:
         await serve(app, node.runner.url.removeprefix("http://"), None)
 
 
+@pytest.mark.guarantee("P1", "C9")
 async def test_audience_over_tls_is_a_name_in_the_certificate(solo: Solo, tmp_path: Path) -> None:
     files = certificate_for(tmp_path, "node.example", "127.0.0.1")
     app = make_app(solo, development=False, clock=solo.clock)
@@ -368,6 +370,7 @@ async def test_many_idle_one_time_clients_do_not_lock_others_out(solo: Solo) -> 
         await serving
 
 
+@pytest.mark.guarantee("P1", "C9")
 async def test_requires_tls_1_3(solo: Solo, tmp_path: Path) -> None:
     files = certificate_for(tmp_path, "127.0.0.1")
     context = ssl.create_default_context(cafile=files.certificate)
