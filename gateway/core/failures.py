@@ -18,7 +18,7 @@ from chain.errors import InvalidMessage
 from chain.types import Unsigned
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.retry import run_with_retries
+from gateway.core.retry import run_with_retries
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.backend import Backend

@@ -19,9 +19,9 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
 from gateway.core.failures import FailurePosition, Failures
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.database import DatabaseProblem
-from gateway.database.retry import run_with_retries
+from gateway.core.retry import run_with_retries
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Backend, Busy, FollowedAction, FreshBlock
 from node.containment import failing, in_short, is_local

@@ -11,7 +11,7 @@ from typing import Final
 from gateway.core.follower import READY_POLL_S, tip_height, wait_until
 from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
-from gateway.database.retry import run_with_retries
+from gateway.core.retry import run_with_retries
 from node.backend import Backend, Busy
 
 WAIT_S: Final = 10.0

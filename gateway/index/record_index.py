@@ -24,7 +24,7 @@ from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
 from gateway.core.index_status import FIRST_LIVE
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.core.turns import Claims, Turns
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of

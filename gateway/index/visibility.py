@@ -27,7 +27,7 @@ from gateway.core.follower import (
     BlockReader,
     tip_height,
 )
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.index.search.stamps import stamp_groups, stamp_row
 from gateway.keys.rights import IDENTITY_ACTIONS

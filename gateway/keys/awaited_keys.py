@@ -14,7 +14,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from gateway.core.errors import ReadError, Unavailable, Unreadable
 from gateway.core.follower import tip_height
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.keys.keyring import Keyring
 from ledger import queries
 from ledger.state import decoded

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from client.crypto.category import CategoryName
 from gateway.core.follower import FollowedBlock
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from gateway.database import Database, Schema
 from gateway.keys.rights import current_name, next_end_ms
 from ledger.actions import Action

@@ -15,7 +15,7 @@ from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action

@@ -17,7 +17,7 @@ from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.core.failures import Failures
 from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower, tip_height
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database import Database, cursors
 from gateway.database.sqlite import in_memory
 from gateway.keys.inheritance import Inheritance

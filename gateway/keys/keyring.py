@@ -12,7 +12,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.errors import NotARecipient, Tampered
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from ledger.access import patient_queries

@@ -14,7 +14,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (

@@ -34,7 +34,7 @@ from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import seal
 from client.errors import Tampered
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.core.turns import Turns
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring

@@ -22,7 +22,7 @@ from client.wallets.key_replacement import (
 )
 from client.wallets.wallet import Wallet
 from gateway.core.follower import FollowedBlock
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import organization_of

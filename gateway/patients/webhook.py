@@ -16,7 +16,7 @@ import aiohttp
 import msgspec
 
 from gateway.core.follower import FollowedBlock
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of

@@ -13,7 +13,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from ledger.actions import ACTION
 from ledger.ids import access_id
 from ledger.rules import weight_of

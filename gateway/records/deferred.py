@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from ledger.access import patient_queries
 from ledger.actions import ACTION

@@ -13,7 +13,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from gateway.database import Database
 from ledger.access import patient_queries
 from ledger.actions import Action

@@ -25,7 +25,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
 from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
-from gateway.core.submitter import NoQuorum, Submitter
+from gateway.core.chain import NoQuorum, Submitter
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of

@@ -20,7 +20,7 @@ from gateway.core.errors import (
     Unknown,
     Unreadable,
 )
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.database import TooCostly
 from gateway.fhir.identity import consent_id
 from gateway.fhir.outcome import (

@@ -15,7 +15,7 @@ from chain.errors import Rejected
 from client.crypto.category import Recipient
 from gateway.core.follower import FollowedBlock
 from gateway.core.operator_file import OperatorFile, by_principal
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.key_grants import may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys

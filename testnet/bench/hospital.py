@@ -16,7 +16,7 @@ from typing import Final, cast
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey, Suite
 from client.fhir_json import Number, Value
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database.engines import open_database
 from gateway.index.record_index import IndexItem, RecordIndex
 from gateway.keys.keyring import Keyring

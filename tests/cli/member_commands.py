@@ -24,7 +24,7 @@ from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault

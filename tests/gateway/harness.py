@@ -22,7 +22,7 @@ from client.builder import BuiltTransaction, Network, Provision, TransactionBuil
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.local_log import LocalLog

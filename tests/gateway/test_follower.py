@@ -9,7 +9,7 @@ import pytest
 from chain.genesis import Parameters
 from gateway.core import follower as module
 from gateway.core.follower import FollowedBlock, Follower
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from ledger.actions import ACTION, kind_of
 from ledger.prepare import prepare
 from ledger.schema.consent import AccessLog, ConsentGrant, ConsentRevoke

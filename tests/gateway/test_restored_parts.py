@@ -19,7 +19,7 @@ from chain.transport import transport_certificate
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database import DatabaseProblem
 from gateway.gateway import Gateway
 from gateway.keys.vault import Vault
@@ -463,7 +463,7 @@ async def test_attachments_continue_from_their_position_unless_the_node_now_keep
 async def test_parts_of_another_history_are_refused(
     harness: Harness, hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gateway.database.retry.RETRY_S_MAX", 0.01)
+    monkeypatch.setattr("gateway.core.retry.RETRY_S_MAX", 0.01)
     await harness.register(PERSON)
     async with running(harness) as gateway:
         await settled(harness, gateway)

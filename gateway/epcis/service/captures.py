@@ -23,8 +23,8 @@ from client.epcis.identity import event_identity
 from client.epcis.outsiders import check_return, is_return, with_file
 from client.epcis.planning import CaptureOptions, PlannedEvent, transactions
 from client.event_capture import CapturedEvent, readers_category
-from gateway.core.submitter import NoQuorum, Submitter
-from gateway.database.retry import run_with_retries
+from gateway.core.chain import NoQuorum, Submitter
+from gateway.core.retry import run_with_retries
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, of_rejection
 from gateway.epcis.service.composing import Composer

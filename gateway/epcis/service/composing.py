@@ -34,7 +34,7 @@ from client.event_capture import (
     readers_of,
 )
 from client.wallets.key_replacement import without_pending_organization_keys
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import EVENTS_MAX
 from gateway.epcis.service.product_keys import ProductKeys

@@ -11,7 +11,7 @@ from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.errors import ReadError, Unavailable
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.epcis.model.documents import ResultEvent
 from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents

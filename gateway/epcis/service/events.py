@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from client.crypto.category import CategoryKey
 from client.event_capture import event_key as named_under
 from gateway.core.fair_executor import FairExecutor
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.epcis.model.criteria import OneOf
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of

@@ -14,7 +14,7 @@ from client.crypto.product_key import open_product_key
 from client.epcis.events import Event
 from client.epcis.facts import serials_named
 from client.errors import NotARecipient, Tampered
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from ledger.schema.goods import PRODUCT, PRODUCT_SHARE
 from ledger.state import decoded
 from node.backend import Busy

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from client.fhir_json import Value, canonical
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.query import Query, QueryContext, from_document

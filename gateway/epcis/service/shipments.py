@@ -19,7 +19,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event, Quantity
 from client.epcis.facts import hidden_name
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile
 from gateway.epcis.problem import EpcisProblem, not_found

@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.retry import run_with_retries
+from gateway.core.retry import run_with_retries
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.schedule import invalid_controls, schedule_of

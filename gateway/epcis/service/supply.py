@@ -12,10 +12,10 @@ from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
 from gateway.core.fair_executor import FairExecutor
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.retry import RETRY_S_MAX
+from gateway.core.retry import RETRY_S_MAX
 from gateway.epcis.service.captures import Captures
 from gateway.epcis.service.composing import Composer, parties_of
 from gateway.epcis.service.event_documents import EventDocuments

@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from chain.errors import Rejected
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.database import TooCostly
 from gateway.epcis.problem import EpcisException, EpcisProblem, Recorded, of_rejection
 from gateway.epcis.service.event_index import QUERY_S_MAX

@@ -22,7 +22,7 @@ import msgspec
 
 from client.files import write_atomically
 from gateway.core.operator_file import OperatorFile
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.signin.apps.registry import read_apps
 from ledger import queries

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
 from ledger import queries

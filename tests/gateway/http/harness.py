@@ -18,7 +18,7 @@ from client.builder import Provision, TransactionBuilder
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.core.submitter import Submitter
+from gateway.core.chain import Submitter
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of

@@ -6,7 +6,7 @@ import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.records.access_log import WAITING_MAX, AccessLogger, Logged
 from ledger.access import patient_queries
 from node.backend import Busy

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from client.builder import AccessClaim
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.records import deferred as module
 from gateway.records.deferred import DeferredAccesses, LineRejectedError
 from gateway.records.local_log import LOG_FILE

@@ -10,7 +10,7 @@ from chain.errors import Rejected
 from client.errors import NotARecipient
 from client.files import write_atomically
 from client.wallets.wallet import load_wallet
-from gateway.core.submitter import NoQuorum
+from gateway.core.chain import NoQuorum
 from gateway.records.writing import Destination
 from ledger import queries
 from ledger.ids import new_case_id, organization_owner

@@ -9,7 +9,7 @@ from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, chec
 from chain.validators import VALIDATORS_MAX
 from client import api
 from client.crypto import category, note
-from gateway.core import submitter
+from gateway.core import chain
 from ledger.governance.membership import READY_MS_MAX
 from ledger.rules import RULES, Lane, weight_of
 from ledger.schema.consent import AccessLog, ConsentGrant
@@ -76,8 +76,8 @@ def test_keys_are_replaced_with_the_default_overlap_under_the_lowest_limits() ->
 
 def test_faulty_primary_is_replaced_before_a_transaction_expires() -> None:
     delay_ms = HIGHEST.timestamp_drift_ms_max + HIGHEST.censorship_ms + HIGHEST.timeout_base_ms
-    assert delay_ms < min(submitter.VALIDITY_MS, api.VALIDITY_MS)
-    assert max(submitter.VALIDITY_MS, api.VALIDITY_MS) <= LOWEST.validity_ms_max
+    assert delay_ms < min(chain.VALIDITY_MS, api.VALIDITY_MS)
+    assert max(chain.VALIDITY_MS, api.VALIDITY_MS) <= LOWEST.validity_ms_max
 
 
 def test_block_time_drift_rejects_no_current_event_or_readiness_statement() -> None:

@@ -25,7 +25,7 @@ from cli.importing.spool import Spool
 from cli.output import SHOW_PROGRESS_AFTER_S
 from client.transport import Request, Response, Transport
 from gateway.core import index_status
-from gateway.core.submitter import VALIDITY_MS
+from gateway.core.chain import VALIDITY_MS
 from gateway.database.errors import DatabaseProblem
 from ledger.queries import record
 from ledger.schema.record import RECORD

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from client.api import Client
-from gateway.core.submitter import VALIDITY_MS
+from gateway.core.chain import VALIDITY_MS
 from gateway.database import DatabaseProblem
 from gateway.database.sqlite import DATABASE_FILE
 from ledger.schema.identity import PRINCIPAL

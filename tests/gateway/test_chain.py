@@ -7,7 +7,7 @@ import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.wallets.wallet import card, new_wallet
-from gateway.core.submitter import VALIDITY_MS, NoQuorum
+from gateway.core.chain import VALIDITY_MS, NoQuorum
 from node.backend import Busy
 from tests.gateway.harness import DAY_MS, Harness
 from tests.support.waiting import async_until
