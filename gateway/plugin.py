@@ -86,13 +86,13 @@ class GatewayPlugin:
             socket=open_port(*split_address(config.hl7v2_listen)),
             accept=self._serving(Intake(gateway).accept),
             workers=self._requests,
-            clock=gateway.submitter.clock,
+            clock=gateway.chain.clock,
             connections_max=max(1, mllp_connections(raise_limit())),
             development=config.development,
         )
         gateway.hl7v2_traffic = self._mllp.traffic
-        gateway.submitter.backend.registry.register(self._mllp.traffic)
-        gateway.submitter.backend.tables.add(self._mllp.usage)
+        gateway.chain.registry.register(self._mllp.traffic)
+        gateway.chain.tables.add(self._mllp.usage)
 
     async def run(self) -> None:
         self._has_started = True

@@ -1,10 +1,12 @@
-"""Builds, signs and commits all of the gateway's transactions, as the organization's service."""
+"""The gateway's only view of its node: it reads the chain and commits transactions to it."""
 
 import logging
 from contextlib import nullcontext
+from functools import partial
 from hashlib import sha256
 from typing import Final
 
+from chain.block import Header
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey
@@ -19,12 +21,14 @@ from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
-from ledger.state import decoded
+from ledger.state import DecodedState, decoded
+from node.api.routes.supply import actions_of
 from node.backend import Backend, Busy, Committed
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
 from node.health.condition import FOREIGN_KEY
 from storage.errors import AttachmentErased, QuotaExceeded
+from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 VALIDITY_MS: Final = 60_000
@@ -52,12 +56,29 @@ class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
         self.submitted = submitted
 
 
-class Submitter:
-    """Signs and commits transactions as the gateway's organization, whose ID is `member`."""
+class _Snapshot:
+    """A context manager for the state at the tip, which later commits do not affect."""
+
+    def __init__(self, store: Store) -> None:
+        self._snapshot = store.snapshot()
+
+    def __enter__(self) -> DecodedState:
+        return DecodedState(self._snapshot.__enter__())
+
+    def __exit__(self, *_: object) -> None:
+        self._snapshot.__exit__(None, None, None)
+
+
+class Chain:
+    """Reads the chain, and signs and commits transactions as the organization `member`.
+
+    It exposes only those parts of `Backend` and `Store` that the gateway may use. They are
+    documented there.
+    """
 
     def __init__(self, backend: Backend, wallet: Wallet, random: Random, clock: Clock) -> None:
         assert wallet.organization is not None, "the gateway's wallet must have an organization"
-        self.backend = backend
+        self._backend = backend
         self.wallet = wallet
         self.random = random
         self.clock = clock
@@ -68,6 +89,33 @@ class Submitter:
         committed."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
         self._large = Turns(LARGE_PENDING_MAX)
+
+        store = backend.store
+        self.state = store.state
+        """The latest state, which can change between two reads. A `snapshot` cannot."""
+        self.snapshot = partial(_Snapshot, store)
+        self.can_commit = backend.can_commit
+        self.confirm_current = backend.confirm_current
+
+        self.heights = backend.heights
+        self.fresh = backend.fresh
+        self.header = store.header
+        self.block = store.block
+        self.block_bytes = store.block_bytes
+        self.results = store.results
+        self.receipt = backend.receipt
+        self.supply_actions = partial(actions_of, store)
+
+        self.attachments = backend.attachments
+        self.obtain = backend.obtain
+        self.reading = backend.reading
+        self.uploaded = backend.uploaded
+        self.finish_erasures = backend.finish_erasures
+        self.objects_url = backend.objects_url
+
+        self.in_thread = backend.in_thread
+        self.registry = backend.registry
+        self.tables = backend.tables
 
     @property
     def recipient(self) -> Recipient:
@@ -87,7 +135,7 @@ class Submitter:
         return self._registered_key() is not None
 
     def _registered_key(self) -> EncryptionKey | None:
-        entry = queries.organization(self.backend.store.state, self.member)
+        entry = queries.organization(self.state, self.member)
         held = (each.public for each in self.wallet.organization_keys)
         return entry.encryption_key if entry and entry.encryption_key in held else None
 
@@ -96,30 +144,30 @@ class Submitter:
         wallet = self.wallet
         if wallet.pending_signing_seeds:
             # The old key may have been revoked in a block that `ServiceKeys` has not processed yet.
-            entry = queries.principal(self.backend.store.state, wallet.principal)
+            entry = queries.principal(self.state, wallet.principal)
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random)
 
-    def tip_ms(self) -> int:
-        """Returns the timestamp of the latest block, in Unix milliseconds."""
-        tip = self.backend.store.tip()
+    def tip(self) -> Header:
+        """Returns the header of the latest block."""
+        tip = self._backend.store.tip()
         assert tip is not None, "the store has no genesis block"
-        return tip.header.timestamp_ms
+        return tip.header
 
     def next_block_ms(self) -> int:
         """Returns the earliest possible timestamp of the next block, in Unix milliseconds."""
-        tip = self.backend.store.tip()
+        tip = self._backend.store.tip()
         assert tip is not None, "the store has no genesis block"
         return next_block_ms(self.clock.wall_ms(), tip.header)
 
     def parameters(self) -> Parameters:
-        return queries.parameters(self.backend.store.state)
+        return queries.parameters(self.state)
 
     def may_send(self) -> bool:
         """Returns whether the ledger accepts this gateway's transactions: its signing key is valid
         and it is not suspended. Blocking."""
-        state, service = decoded(self.backend.store.state), self.wallet.principal
-        keys = queries.sender_keys(self.backend.store.state, service, self.next_block_ms())
+        state, service = decoded(self.state), self.wallet.principal
+        keys = queries.sender_keys(self.state, service, self.next_block_ms())
         is_valid = self.wallet.signing_key.public in keys
         return is_valid and not is_suspended(state, Actor(service, self.member))
 
@@ -136,7 +184,7 @@ class Submitter:
 
     async def commit(self, builder: TransactionBuilder, timeout_s: float = COMMIT_S) -> Committed:
         """Signs the transaction in `builder`, submits it and waits until it is committed."""
-        return await self.send(await self.backend.in_thread(lambda: self.sign(builder)), timeout_s)
+        return await self.send(await self.in_thread(lambda: self.sign(builder)), timeout_s)
 
     async def commit_actions(self, *actions: Action) -> Committed:
         """Commits the given actions in one transaction. They must not reference attachments."""
@@ -152,12 +200,12 @@ class Submitter:
         sent), or `NoQuorum` if the transaction was not committed in time.
         """
         async with self._large if len(built.attachments) > MANY_ATTACHMENTS else nullcontext():
-            if not self.backend.can_commit():
+            if not self.can_commit():
                 raise NoQuorum(submitted=False)
             inline = await self._inline(built)
-            transaction_id = await self.backend.submit(built.raw, inline)
+            transaction_id = await self._backend.submit(built.raw, inline)
             try:
-                committed = await self.backend.committed(transaction_id, timeout_s)
+                committed = await self._backend.committed(transaction_id, timeout_s)
             except Busy:  # This node no longer waits for it, but the others may have it.
                 committed = None
         if committed is None:
@@ -171,12 +219,11 @@ class Submitter:
         it. Otherwise, stores them on the node for peers to fetch, and returns an empty tuple."""
         if not built.attachments:
             return ()
-        backend = self.backend
         parameters = self.parameters()
         if sum(map(len, built.attachments)) <= parameters.inline_attachment_bytes_max:
             return built.attachments
         # Announce them together, because peers would treat thousands of offers as a flood.
-        backend.announce(await backend.in_thread(lambda: self._upload(built, parameters)))
+        self._backend.announce(await self.in_thread(lambda: self._upload(built, parameters)))
         return ()
 
     def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
@@ -184,7 +231,7 @@ class Submitter:
         this node, and returns their hashes."""
         prepare(built.raw, parameters)
         items = {sha256(raw).digest(): raw for raw in built.attachments}
-        store = self.backend.attachments
+        store = self._backend.attachments
         try:
             store.put_many(items.items(), dict.fromkeys(items, self.account))
             store.sync()

@@ -16,12 +16,12 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.types import Unsigned
+from gateway.core.chain import Chain
+from gateway.core.retry import run_with_retries
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.core.retry import run_with_retries
 from limits.table import FairTable
 from limits.usage import Producer, Usage
-from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
@@ -65,9 +65,9 @@ _STORED: Final = Codec[_StoredFailure](_StoredFailure, name="failure", bytes_max
 class Failures:
     """The actions that block consumers failed to process. Methods wait out database outages."""
 
-    def __init__(self, database: Database, backend: Backend) -> None:
+    def __init__(self, database: Database, chain: Chain) -> None:
         self._storage = EncryptedMap(database, "failures")
-        self._backend = backend
+        self._chain = chain
         self._is_loaded = False
         self._waiting: FairTable[bytes, FailurePosition, _PendingRetry] = FairTable(FAILURES_MAX)
         self._counts: dict[str, int] = {}
@@ -75,7 +75,7 @@ class Failures:
     async def load(self) -> None:
         """Loads the stored block consumer failures on the first call. All are retried immediately,
         because a restart or an upgrade may have fixed the cause."""
-        items = await run_with_retries(self._backend, self._storage.items)
+        items = await run_with_retries(self._chain, self._storage.items)
         if self._is_loaded:
             return
         self._is_loaded = True
@@ -94,28 +94,28 @@ class Failures:
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))
             await run_with_retries(
-                self._backend, lambda: self._storage.put(_POSITION.encode(place), raw)
+                self._chain, lambda: self._storage.put(_POSITION.encode(place), raw)
             )
         attempts = 1 if known is None else known.attempts + 1
         pause_s = min(RETRY_S_MIN * 2 ** min(attempts - 1, 16), RETRY_S_MAX)
         due_s = asyncio.get_running_loop().time() + pause_s
         self._waiting.put(sender, place, _PendingRetry(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1
-        if await run_with_retries(self._backend, partial(len, self._storage)) > FAILURES_MAX:
+        if await run_with_retries(self._chain, partial(len, self._storage)) > FAILURES_MAX:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
         """Deletes the stored block consumer failures that were evicted from memory to make room."""
-        stored = dict(await run_with_retries(self._backend, self._storage.items))
+        stored = dict(await run_with_retries(self._chain, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
             _LOG.error(
                 "the list of failed actions is full, so one was dropped and will not be retried"
             )
-            await run_with_retries(self._backend, partial(self._storage.remove, name))
+            await run_with_retries(self._chain, partial(self._storage.remove, name))
 
     async def remove(self, place: FailurePosition, sender: bytes) -> None:
-        await run_with_retries(self._backend, lambda: self._storage.remove(_POSITION.encode(place)))
+        await run_with_retries(self._chain, lambda: self._storage.remove(_POSITION.encode(place)))
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:

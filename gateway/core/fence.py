@@ -10,8 +10,8 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import BuiltTransaction
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.index_status import IndexStatus
-from gateway.core.submitter import NoQuorum, Submitter
 from gateway.core.turns import Turns
 from ledger import queries
 from ledger.schema.consortium import TOKEN_BYTES, GatewayFence
@@ -36,11 +36,11 @@ class Fence:
     need a lock, from their lookup until their write is committed.
     """
 
-    def __init__(self, submitter: Submitter, index_status: IndexStatus) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, index_status: IndexStatus) -> None:
+        self._chain = chain
         self._index_status = index_status
         self._replacing = Turns()
-        self._prefix = submitter.random(_PREFIX_BYTES)
+        self._prefix = chain.random(_PREFIX_BYTES)
         """Starts every token of this process, which thus recognizes one that is committed late."""
         self._has_held_token = False
         self._token: bytes | None = None
@@ -62,12 +62,12 @@ class Fence:
 
     async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:
         """Commits a transaction that carries `token`. Raises `Rejected` with the code `FENCED` if
-        the token is outdated, and otherwise the errors of `Submitter.send`."""
+        the token is outdated, and otherwise the errors of `Chain.send`."""
         if token != self._token:
             # The ledger may still accept the token, along with a write that the lookup has missed.
             raise Rejected(FENCED, "token")
         try:
-            return await self._submitter.send(built, timeout_s)
+            return await self._chain.send(built, timeout_s)
         except BaseException as error:
             if token == self._token and _may_still_commit(error):
                 self._token = None
@@ -87,9 +87,9 @@ class Fence:
         # Read before the check, or a token that arrives between the two would be taken back.
         current = self._on_ledger()
         self.check_not_superseded()
-        new = self._prefix + self._submitter.random(TOKEN_BYTES - _PREFIX_BYTES)
+        new = self._prefix + self._chain.random(TOKEN_BYTES - _PREFIX_BYTES)
         try:
-            await self._submitter.commit_actions(GatewayFence(current, new))
+            await self._chain.commit_actions(GatewayFence(current, new))
         except Rejected as rejection:
             if rejection.code != FENCED:
                 raise
@@ -98,8 +98,8 @@ class Fence:
             self._token, self._has_held_token = new, True
 
     def _on_ledger(self) -> bytes:
-        state = decoded(self._submitter.backend.store.state)
-        return queries.fencing_token(state, self._submitter.member)
+        state = decoded(self._chain.state)
+        return queries.fencing_token(state, self._chain.member)
 
 
 def _may_still_commit(error: BaseException) -> bool:

@@ -18,12 +18,12 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.failures import FailurePosition, Failures
-from gateway.core.chain import NoQuorum
-from gateway.database import DatabaseProblem
 from gateway.core.retry import run_with_retries
+from gateway.database import DatabaseProblem
 from ledger.actions import Action, decode_action, kind_of
-from node.backend import Backend, Busy, FollowedAction, FreshBlock
+from node.backend import Busy, FollowedAction, FreshBlock
 from node.containment import failing, in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -124,8 +124,8 @@ class _ConsumerState:
 class BlockReader:
     """Extracts the successful actions of the given types from committed blocks."""
 
-    def __init__(self, backend: Backend, kinds: frozenset[type[Action]]) -> None:
-        self._backend = backend
+    def __init__(self, chain: Chain, kinds: frozenset[type[Action]]) -> None:
+        self._chain = chain
         self._kinds = kinds
         self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
 
@@ -136,14 +136,13 @@ class BlockReader:
     def read(self, height: int) -> FollowedBlock:
         """Reads the block at `height` from disk, and returns those of its successful actions that
         consumers subscribe to."""
-        store = self._backend.store
-        encoded, header = store.block_bytes(height), store.header(height)
+        encoded, header = self._chain.block_bytes(height), self._chain.header(height)
         assert encoded is not None, "a committed block is missing from the store"
         assert header is not None, "a committed block's header is missing"
         # Most transactions only write records, so skip decoding unless a wanted tag occurs.
         if not self._contains_tag(encoded):
             return FollowedBlock(height, header.timestamp_ms, ())
-        block, results = BLOCK.decode(encoded), store.results(height)
+        block, results = BLOCK.decode(encoded), self._chain.results(height)
         assert results is not None, "the results of a committed block are missing"
         followed = []
         for number, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
@@ -167,7 +166,7 @@ class Follower:
 
     def __init__(
         self,
-        backend: Backend,
+        chain: Chain,
         cursors: CursorStore,
         consumers: Sequence[BlockConsumer],
         failures: Failures,
@@ -179,14 +178,14 @@ class Follower:
         and leave the CPU to requests. The follower sets `changed` whenever a consumer has
         advanced or has to wait."""
         self._changed = changed or asyncio.Event()
-        self._backend = backend
+        self._chain = chain
         self._lag_s = lag_s
         self._awaited = 0
         self._cursors = cursors
         self._failures = failures
         self._states = [_ConsumerState(each) for each in consumers]
         kinds = frozenset[type[Action]]().union(*(each.kinds for each in consumers))
-        self._blocks = BlockReader(backend, kinds)
+        self._blocks = BlockReader(chain, kinds)
 
     def expedite(self, height: int) -> None:
         """Delivers the blocks up to `height` at once, because a request is waiting for them.
@@ -201,7 +200,7 @@ class Follower:
 
     async def run(self) -> None:
         """Delivers blocks to the consumers until canceled, then saves each consumer's progress."""
-        stored = await run_with_retries(self._backend, self._load_cursors)
+        stored = await run_with_retries(self._chain, self._load_cursors)
         for state, height in zip(self._states, stored, strict=True):
             state.offered = state.done = state.durable = height
         self._changed.set()
@@ -232,18 +231,18 @@ class Follower:
     async def _follow(self) -> None:
         start = min((state.offered for state in self._states), default=0)
         await self._wait_until_caught_up()
-        async for height in self._backend.heights(start):
+        async for height in self._chain.heights(start):
             await self._wait_until_caught_up()
-            fresh = self._backend.fresh(height)
+            fresh = self._chain.fresh(height)
             if fresh is None:
-                block = await self._backend.in_thread(partial(self._blocks.read, height))
+                block = await self._chain.in_thread(partial(self._blocks.read, height))
             else:
                 block = self._blocks.from_memory(fresh)
                 await asyncio.sleep(0)  # Yields to other tasks between blocks.
             await self._offer(block)
             if height % CHECKPOINT_BLOCKS == 0:
                 seen = self._unsaved_cursors()
-                await self._backend.in_thread(partial(self._save_cursors, seen))
+                await self._chain.in_thread(partial(self._save_cursors, seen))
 
     async def _offer(self, block: FollowedBlock) -> None:
         """Queues each consumer's part of `block`, if the consumer wants it."""
@@ -263,7 +262,7 @@ class Follower:
 
     async def _wait_until_caught_up(self) -> None:
         """Waits until the node has caught up with its peers, so that its state is current."""
-        while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
+        while not self._chain.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
 
     async def _serve(self, state: _ConsumerState) -> None:
@@ -294,7 +293,7 @@ class Follower:
     async def _pause(self, height: int) -> None:
         """Waits briefly before processing the newest block, so that several blocks can be processed
         together. Does not wait if a request needs the block at `height`."""
-        if self._lag_s and height >= tip_height(self._backend):
+        if self._lag_s and height >= self._chain.tip().height:
             await wait_until(lambda: self._awaited >= height, self._changed, self._lag_s)
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
@@ -324,7 +323,7 @@ class Follower:
             # The block will be delivered again in order. Retrying now could skip earlier blocks.
             await self._failures.remove(place, sender)
             return
-        block = await self._backend.in_thread(partial(self._blocks.read, place.height))
+        block = await self._chain.in_thread(partial(self._blocks.read, place.height))
         same = [
             each
             for each in block.actions
@@ -399,12 +398,6 @@ async def wait_until(
                 if condition():
                     return True
     return condition()
-
-
-def tip_height(backend: Backend) -> int:
-    tip = backend.store.tip()
-    assert tip is not None, "the store has no genesis block"
-    return tip.header.height
 
 
 def _wants(consumer: BlockConsumer, block: FollowedBlock) -> bool:

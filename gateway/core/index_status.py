@@ -8,11 +8,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from gateway.core.follower import READY_POLL_S, tip_height, wait_until
+from gateway.core.chain import Chain
+from gateway.core.follower import READY_POLL_S, wait_until
+from gateway.core.retry import run_with_retries
 from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
-from gateway.core.retry import run_with_retries
-from node.backend import Backend, Busy
+from node.backend import Busy
 
 WAIT_S: Final = 10.0
 FIRST_LIVE: Final = "first live block"
@@ -26,7 +27,7 @@ class IndexStatus:
 
     def __init__(
         self,
-        backend: Backend,
+        chain: Chain,
         database: Database,
         indexed: Callable[[int], int],
         first_live: str,
@@ -37,7 +38,7 @@ class IndexStatus:
         which `database` stores the height at which the index's initial build ends.
         `changed` is the event that the index's follower sets."""
         self._changed = changed
-        self._backend = backend
+        self._chain = chain
         self._database = database
         self._cursors = Cursors(database)
         self._indexed = indexed
@@ -54,19 +55,17 @@ class IndexStatus:
         It first waits for the node to catch up with its peers, because the blocks that the node
         lacks may contain this gateway's earlier writes.
         """
-        first = await run_with_retries(
-            self._backend, partial(self._cursors.cursor, self._first_live)
-        )
+        first = await run_with_retries(self._chain, partial(self._cursors.cursor, self._first_live))
         self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
         self._changed.set()
-        while not self._backend.can_commit():  # noqa: ASYNC110 - the node has no event for it
+        while not self._chain.can_commit():  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
-        tip = self._started_at = tip_height(self._backend)
+        tip = self._started_at = self._chain.tip().height
         if not first:
             self._rebuilt_at = tip
             self._changed.set()
             await run_with_retries(
-                self._backend, partial(self._cursors.advance, self._first_live, tip + 1)
+                self._chain, partial(self._cursors.advance, self._first_live, tip + 1)
             )
 
     def awaited_height(self) -> int:
@@ -76,7 +75,7 @@ class IndexStatus:
     def note_missed_write(self) -> None:
         """Notes that a committed write could not be indexed at once, so that later requests wait
         for the index to reach the current tip."""
-        self._missed_at = tip_height(self._backend)
+        self._missed_at = self._chain.tip().height
 
     async def wait_until_complete(self) -> None:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
@@ -88,12 +87,12 @@ class IndexStatus:
         Without a quorum, the node cannot tell whether it has all earlier blocks, so this waits only
         for writes that are known to be missing from the index.
         """
-        started_at = self._or_tip(self._started_at) if self._backend.can_commit() else 0
+        started_at = self._or_tip(self._started_at) if self._chain.can_commit() else 0
         await self._wait_for(max(self._missed_at, started_at))
 
     async def wait_until_current(self) -> None:
         """Waits until the search index has every block up to the current tip."""
-        self._wanted = tip_height(self._backend)
+        self._wanted = self._chain.tip().height
         await self._wait_for(self._wanted)
 
     async def _wait_for(self, height: int) -> None:
@@ -110,4 +109,4 @@ class IndexStatus:
             raise Busy("gateway.behind", "the gateway is still indexing earlier blocks")
 
     def _or_tip(self, height: int | None) -> int:
-        return tip_height(self._backend) if height is None else height
+        return self._chain.tip().height if height is None else height

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from gateway.core.chain import Chain
 from gateway.database.database import Database
 from gateway.database.errors import DatabaseProblem
-from node.backend import Backend
 
 RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 2.0
@@ -15,7 +15,7 @@ RETRY_S_MAX: Final = 2.0
 T = TypeVar("T")
 
 
-async def watch(backend: Backend, database: Database) -> None:
+async def watch(chain: Chain, database: Database) -> None:
     """Checks the database periodically, to notice when it fails or recovers while idle. Runs until
     canceled, and then marks the database as stopping, so that nothing waits for it any longer."""
     database.is_stopping = False
@@ -25,25 +25,25 @@ async def watch(backend: Backend, database: Database) -> None:
             await asyncio.sleep(RETRY_S_MAX)
             if database.position is not None:
                 # Check twice, because a node that has only just fallen behind can still commit.
-                before, can_commit = can_commit, backend.can_commit()
+                before, can_commit = can_commit, chain.can_commit()
                 database.position.is_caught_up = before and can_commit
             with suppress(DatabaseProblem):  # The database reports the problem itself.
                 if (problem := database.problem) is not None:
                     if problem.code != "database.damaged":
-                        await backend.in_thread(database.probe)
+                        await chain.in_thread(database.probe)
                 elif database.engine == "postgresql":
-                    await backend.in_thread(database.ping)
+                    await chain.in_thread(database.ping)
     finally:
         database.is_stopping = True
 
 
-async def run_with_retries(backend: Backend, work: Callable[[], T]) -> T:
+async def run_with_retries(chain: Chain, work: Callable[[], T]) -> T:
     """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. Nothing is
     logged here, because the database object already logs each error and shows it in the status."""
     pause_s = RETRY_S_MIN
     while True:
         try:
-            return await backend.in_thread(work)
+            return await chain.in_thread(work)
         except DatabaseProblem:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)

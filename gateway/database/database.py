@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
+from chain.block import Header
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 from gateway.database.keys import Keys
 from gateway.database.position import SCHEMA, ChainPosition
 from gateway.database.schema import Engine, Schema
-from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDLE_READERS_MAX: Final = 8
@@ -130,11 +130,11 @@ class Database(ABC):
         known = self._schemas.setdefault(schema.name, schema)
         assert known == schema, "two different schemas have the same name"
 
-    def follow(self, store: Store) -> None:
-        """Ties the database to the chain in `store`. From now on, database transactions check that
+    def follow(self, header_at: Callable[[int], Header | None], tip: Callable[[], Header]) -> None:
+        """Ties the database to the node's chain. From now on, database transactions check that
         its rows were derived from that chain, and each write also records the chain's tip."""
         self.declare(SCHEMA)
-        self.position = ChainPosition(store)
+        self.position = ChainPosition(header_at, tip)
 
     @contextmanager
     def reading(self, limit_s: float | None = None) -> Iterator[Rows]:

@@ -4,11 +4,13 @@ Every database write also stores the chain's tip. All rows are thus derived from
 earlier ones, so comparing that one block's hash with the node's chain checks them all.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from chain.block import Header
 from gateway.database.errors import DatabaseProblem
 from gateway.database.schema import Schema
-from storage.protocols import Position, Store
+from storage.protocols import Position
 
 if TYPE_CHECKING:
     from gateway.database.database import Rows
@@ -22,10 +24,13 @@ SCHEMA: Final = Schema(
 
 class ChainPosition:
     """Tracks the latest block that the gateway's database reflects. The database may be used only
-    once the node's `store` has that same block."""
+    once the node has that same block."""
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
+    def __init__(
+        self, header_at: Callable[[int], Header | None], tip: Callable[[], Header]
+    ) -> None:
+        self._header_at = header_at
+        self._tip = tip
         self.is_verified = False
         self.is_caught_up = False
         """Whether the node's peers have no further blocks."""
@@ -34,7 +39,7 @@ class ChainPosition:
         """Raises `DatabaseProblem` unless the block that the database last recorded is on this
         node's chain. `rows` is an open database transaction."""
         position = Position(*rows.one("SELECT height, block_hash FROM chain_position") or ())
-        header = self._store.header(position.height)
+        header = self._header_at(position.height)
         if header is None and not self.is_caught_up:
             # With an older state, a read could bring back keys that the database has erased.
             raise DatabaseProblem("database.ahead")
@@ -44,10 +49,11 @@ class ChainPosition:
 
     def advance(self, rows: "Rows") -> None:
         """Records the chain's tip for `verify`. Call it at the end of each write transaction."""
-        if self.is_verified and (tip := self._store.tip()) is not None:
+        if self.is_verified:
+            tip = self._tip()
             rows.run(
                 "INSERT INTO chain_position VALUES (1, ?, ?) ON CONFLICT (id) DO UPDATE "
                 "SET height = excluded.height, block_hash = excluded.block_hash "
                 "WHERE chain_position.height < excluded.height",
-                (tip.header.height, tip.header.hash),
+                (tip.height, tip.hash),
             )

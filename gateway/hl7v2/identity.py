@@ -57,7 +57,7 @@ def find_patient(
     """Returns the patient who has or had the patient `numbers`, or None. If several share a number,
     the details in `pid`, the message's Patient, select one. Raises `Rejected` if that fails, or if
     the numbers belong to different people."""
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     found: dict[bytes, Known] = {}
     for number in numbers:
         holders = {each.record: each for each in _holders(gateway, state, number)}
@@ -101,11 +101,11 @@ def _patient_in_use(gateway: Gateway, state: DecodedState, record: bytes) -> byt
 def is_own(gateway: Gateway, record: bytes) -> bool:
     """Returns whether this gateway's organization wrote `record`, and it has been neither erased
     nor moved to another pseudonym."""
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     target = target_of(state, record)
     return (
         target is not None
-        and target.author == gateway.submitter.owner
+        and target.author == gateway.chain.owner
         and not is_erased(scope_of(state, target.patient), target.category)
         and not is_record_erased(state, record)
     )
@@ -115,7 +115,7 @@ def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> 
     """Returns the id of the stored record that `converted` updates, found by a key such as its
     order number, or None. Raises `Rejected` if that record does not belong to the message's
     patient, `known`, which is None for a new patient."""
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     ids = () if known is None else same_person(state, owner_of(known.record))
     key = (converted.type, converted.key_system, converted.key)
     found = _own_records(gateway, state, key, ids if converted.per_patient else (b"",))
@@ -130,7 +130,7 @@ def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> 
 def descendants(gateway: Gateway, document: Converted, known: Known | None) -> set[bytes]:
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""
-    state, system = decoded(gateway.submitter.backend.store.state), document.key_system
+    state, system = decoded(gateway.chain.state), document.key_system
     owners = () if known is None else same_person(state, owner_of(known.record))
     found, keys = set[bytes](), [document.key]
     while keys:

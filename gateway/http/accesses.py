@@ -149,7 +149,7 @@ async def list_named_changes(call: Call) -> web.Response:
 
 def _own_organization(call: Call) -> str:
     """Returns the gateway's organization. Raises `Problem` (403) if the caller is from another."""
-    member = gateway_of(call).submitter.member
+    member = gateway_of(call).chain.member
     if call.authenticated.member != member:
         raise Problem(
             403,

@@ -11,8 +11,8 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
-from gateway.core.errors import ReadError
 from gateway.core.chain import NoQuorum
+from gateway.core.errors import ReadError
 from gateway.http.app_key import gateway_of
 from gateway.http.records import read_problem
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
@@ -203,7 +203,7 @@ async def join_patients(call: Call) -> web.Response:
 
 
 def _proposed(call: Call, change: bytes) -> web.Response:
-    entry = IDENTITY_CHANGE.get(decoded(call.backend.store.state), change)
+    entry = IDENTITY_CHANGE.get(decoded(gateway_of(call).chain.state), change)
     assert entry is not None, "a committed identity change is missing from the state"
     return call.reply(ProposedMerge(change, entry.status))
 

@@ -80,9 +80,9 @@ async def find_recall_patients(call: Call) -> web.Response:
     gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
-    page = await dispensings_of(call, gateway.submitter.member)
+    page = await dispensings_of(call, gateway.chain.member)
     opened = await gateway.supply.events.open([each.number for each in page.items])
-    keys = tag_keys(gateway.submitter.wallet)
+    keys = tag_keys(gateway.chain.wallet)
 
     def search() -> dict[int, str | None]:
         return {
@@ -109,19 +109,19 @@ async def find_recall_patients(call: Call) -> web.Response:
 )
 async def read_recall_note(call: Call) -> web.Response:
     """Decrypts the note attached to a recall."""
-    submitter = gateway_of(call).submitter
+    chain = gateway_of(call).chain
 
     recall = await read_state(call, lambda state: quality.recall(state, call.arguments["id"]))
     if recall is not None and recall.note is not None:
-        await call.backend.obtain([recall.note])
+        await gateway_of(call).chain.obtain([recall.note])
 
     def opened() -> str | None:
         if recall is None or recall.note is None:
             return None
         author = organization_owner(recall.organization)
         try:
-            raw = call.backend.attachments.read(recall.note)
-            return open_note(raw, submitter.network.chain_id, author, submitter.wallet.keyring())
+            raw = gateway_of(call).chain.attachments.read(recall.note)
+            return open_note(raw, chain.network.chain_id, author, chain.wallet.keyring())
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 

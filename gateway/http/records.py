@@ -118,7 +118,7 @@ async def read_note(call: Call) -> web.Response:
     Privacy officers may read any note, other staff only care plan responses, and suspended callers
     none.
     """
-    submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
+    chain, inheritance = gateway_of(call).chain, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _is_care_plan_response(call, patient, digest):
         raise not_found("note", "path.hash")
@@ -126,24 +126,24 @@ async def read_note(call: Call) -> web.Response:
     if await read_state(call, lambda state: is_suspended(decoded(state), reader)):
         raise not_found("note", "path.hash")
 
-    chain_id = submitter.network.chain_id
+    chain_id = chain.network.chain_id
 
     def opened() -> str | None:
         # Another member's privacy officers must not read notes sealed to this organization.
-        is_ours = call.authenticated.member == submitter.member
-        if not is_ours or submitter.backend.store.state.get(NOTE.key(patient, digest)) is None:
+        is_ours = call.authenticated.member == chain.member
+        if not is_ours or chain.state.get(NOTE.key(patient, digest)) is None:
             return None
         try:
-            raw = submitter.backend.attachments.read(digest)
+            raw = chain.attachments.read(digest)
             try:
-                return open_note(raw, chain_id, patient, submitter.wallet.keyring())
+                return open_note(raw, chain_id, patient, chain.wallet.keyring())
             except NotARecipient:
                 # A successor reviews its predecessors' open cases, so it needs their notes.
                 return open_note(raw, chain_id, patient, inheritance.keyring())
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
-    await call.backend.obtain([digest])
+    await gateway_of(call).chain.obtain([digest])
     text = await call.backend.in_thread(opened)
     return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 

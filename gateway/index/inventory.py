@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from gateway.core.follower import BlockReader, FollowedBlock, tip_height
+from gateway.core.chain import Chain
+from gateway.core.follower import BlockReader, FollowedBlock
 from gateway.index.search.index import IndexedRecord
 from gateway.records.permissions import PAGE, Permissions, ReadPlan
 from gateway.records.permitted_periods import GroupKey
@@ -24,7 +25,6 @@ from ledger.schema.care import ErasureApprove
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD, SCOPE, RecordAmend, RecordEntry, RecordPut, RecordRetract
 from ledger.state import DecodedState
-from node.backend import Backend
 
 OWNERS_MAX: Final = 2_048
 NOTED_MAX: Final = 1 << 18
@@ -52,11 +52,11 @@ class Inventory:
     Those with `permissions` raise `Erased`, `Unknown` or `Denied` if the owner may not be read."""
 
     def __init__(
-        self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]
+        self, chain: Chain, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]
     ) -> None:
-        self._backend = backend
+        self._chain = chain
         self._known = known
-        self._blocks = BlockReader(backend, frozenset({*_WRITES, ErasureApprove}))
+        self._blocks = BlockReader(chain, frozenset({*_WRITES, ErasureApprove}))
         self._owners: OrderedDict[bytes, _Holdings] = OrderedDict()
         self._height = 0
         self._lock = threading.Lock()
@@ -94,16 +94,16 @@ class Inventory:
     async def run(self) -> None:
         """Follows the chain until canceled, and notes which of the cached patients' records each
         block changes, so that the next search checks again whether those are indexed."""
-        async for height in self._backend.heights(tip_height(self._backend)):
+        async for height in self._chain.heights(self._chain.tip().height):
             if not self._owners or height <= self._height:
                 continue
-            if height == self._height + 1 and (fresh := self._backend.fresh(height)) is not None:
+            if height == self._height + 1 and (fresh := self._chain.fresh(height)) is not None:
                 self._note(self._blocks.from_memory(fresh))
             else:
-                await self._backend.in_thread(self._catch_up)
+                await self._chain.in_thread(self._catch_up)
 
     def _catch_up(self) -> None:
-        tip = tip_height(self._backend)
+        tip = self._chain.tip().height
         with self._lock:
             if not self._owners or tip - self._height > BEHIND_BLOCKS_MAX:
                 self._owners.clear()
@@ -145,8 +145,7 @@ class Inventory:
                 changed, held.changed = held.changed, set()
             # If this fails halfway, the next request starts over.
             samples, held.samples = held.samples, None
-            with self._backend.store.snapshot() as snapshot:
-                state = DecodedState(snapshot)
+            with self._chain.snapshot() as state:
                 records: Iterable[tuple[bytes, RecordEntry | None]]
                 if samples is None or any(
                     _group(state, record, queries.record(state, record)) != group

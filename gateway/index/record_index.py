@@ -22,9 +22,9 @@ from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
+from gateway.core.chain import Chain
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
 from gateway.core.index_status import FIRST_LIVE
-from gateway.core.chain import Submitter
 from gateway.core.turns import Claims, Turns
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
@@ -57,7 +57,7 @@ from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
-from ledger.state import DecodedState, decoded
+from ledger.state import DecodedState
 from node.backend import Busy
 from node.containment import failing, in_short
 
@@ -117,26 +117,25 @@ class RecordIndex:
     raise `DatabaseProblem`."""
 
     def __init__(
-        self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
+        self, chain: Chain, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
     ) -> None:
         self._time_zone = time_zone
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._vault = vault
         self._keyring = keyring
-        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+        self._contents = Contents(chain.attachments, chain.network.chain_id)
         self._database = vault.database
-        self._index = Index(self._database, submitter.owner)
+        self._index = Index(self._database, chain.owner)
         self._database.declare(erased_names.SCHEMA)
         self._is_prepared = False
         self.visibility = Visibility(
             self._database,
-            submitter,
+            chain,
             self._index.regroup,
             self._withdraw_replaced,
             self._index.relink,
         )
-        self.inventory = Inventory(self._backend, self.known)
+        self.inventory = Inventory(self._chain, self.known)
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = Turns()
@@ -190,13 +189,13 @@ class RecordIndex:
         patients' records to those (owner, category, author) groups. Raises `Busy` if the gateway is
         still applying earlier consent changes."""
         self._prepare()
-        tip_ms = self._submitter.tip_ms()
+        tip_ms = self._chain.tip().timestamp_ms
         with (
             self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
-            self._backend.store.snapshot() as snapshot,
+            self._chain.snapshot() as state,
         ):
-            state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
-            permissions = Permissions(state, requester, self._submitter.member, at_ms)
+            at_ms = self._chain.next_block_ms()
+            permissions = Permissions(state, requester, self._chain.member, at_ms)
             yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
@@ -244,13 +243,13 @@ class RecordIndex:
         """Decrypts this organization's own records, given as (record ID, version number or None for
         the latest). The reads are neither authorized nor logged, so the content must not be
         disclosed to anyone. Raises `Busy` or `Unavailable` if this node lacks a key or content."""
-        state, key_of = self._backend.store.state, cache(self._key)
+        state, key_of = self._chain.state, cache(self._key)
 
         def entry_of(record: bytes, version: int | None) -> RecordEntry:
             last = queries.record(state, record)
             entry = last if version is None else queries.record_version(state, record, version)
             assert entry is not None, "the record version must exist"
-            assert entry.organization == self._submitter.member, "only the author reads unlogged"
+            assert entry.organization == self._chain.member, "only the author reads unlogged"
             return entry
 
         def opened(record: bytes, entry: RecordEntry) -> Opened | ReadError:
@@ -268,11 +267,11 @@ class RecordIndex:
 
         if not versions:
             return []
-        found = await self._backend.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
+        found = await self._chain.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
         hashes = ciphertexts(entry for _, entry in found)
-        await self._backend.obtain(hashes, required=False)
-        with self._backend.reading(hashes):
-            return await self._backend.in_thread(lambda: [opened(*each) for each in found])
+        await self._chain.obtain(hashes, required=False)
+        with self._chain.reading(hashes):
+            return await self._chain.in_thread(lambda: [opened(*each) for each in found])
 
     def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
         """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
@@ -287,7 +286,7 @@ class RecordIndex:
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
         """Returns the index entries of one resource type that this organization wrote about
         `patients`, without checking permissions."""
-        own = self._submitter.owner
+        own = self._chain.owner
         with self._reading() as rows:
             return [
                 entry
@@ -305,16 +304,15 @@ class RecordIndex:
         is given, it is saved as the last indexed block in the same database transaction."""
         if not items and not outdated:
             return
-        with self._backend.store.snapshot() as snapshot:
-            state, extractor = DecodedState(snapshot), Extractor(self._time_zone)
+        with self._chain.snapshot() as state:
+            extractor = Extractor(self._time_zone)
             authors = {each.author for each in items}
             members = {each: queries.organization_of_owner(state, each) for each in authors}
             extracted = [
                 (each, _listing(state, each, members[each.author], extractor)) for each in items
             ]
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
-        with self._writing() as rows, self._backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._writing() as rows, self._chain.snapshot() as state:
             current = [each for each in extracted if _is_current(state, each[0])]
             listings = [listing for _, listing in current]
             groups = self.visibility.groups(rows, {each.group for each in listings})
@@ -347,7 +345,7 @@ class RecordIndex:
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
                 return False
-            entry = queries.record(self._backend.store.state, record)
+            entry = queries.record(self._chain.state, record)
             known = self._index.known(rows, [record]).get(record)
             content = None if entry is None else entry.content
             return content is not None and known is not None and content.category == known.category
@@ -358,8 +356,7 @@ class RecordIndex:
         """Hides the replaced versions of `records` from searches, in the database transaction
         `rows`, even if the gateway cannot read the new versions."""
         indexed = self._index.known(rows, records)
-        with self._backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._chain.snapshot() as state:
             for record in records:
                 entry, known = queries.record(state, record), indexed.pop(record, None)
                 if entry is not None and entry.retracted:
@@ -376,9 +373,9 @@ class RecordIndex:
         """Deletes the index and vault rows of `record`. If that is None, deletes those of
         `category` or, if that is None too, all rows of `owner`."""
         with self._writing() as rows:
-            with self._backend.store.snapshot() as state:
+            with self._chain.snapshot() as state:
                 keys = state.scan(RECORD.prefix + (record or owner))
-                self._note_erased(DecodedState(state), (key[-RECORD_BYTES:] for key, _ in keys))
+                self._note_erased(state, (key[-RECORD_BYTES:] for key, _ in keys))
             if record is not None:
                 self._index.remove(rows, [record])
             else:
@@ -395,7 +392,7 @@ class RecordIndex:
             for each in records
             if erased_names.is_erased_record(state, each)
             and (entry := queries.record(state, each)) is not None
-            and entry.organization == self._submitter.member
+            and entry.organization == self._chain.member
         ]
         if erased:
             with self._writing() as rows:
@@ -427,14 +424,12 @@ class RecordIndex:
             await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
         for start in range(0, len(records), BATCH_RECORDS_MAX):
             part = records[start : start + BATCH_RECORDS_MAX]
-            wanted, outdated = await self._backend.in_thread(
-                partial(self._select, part, force=force)
-            )
+            wanted, outdated = await self._chain.in_thread(partial(self._select, part, force=force))
             if wanted or outdated:
                 hashes = ciphertexts(entry for _, entry in wanted)
-                await self._backend.obtain(hashes, required=False)
-                with self._backend.reading(hashes):
-                    await self._backend.in_thread(
+                await self._chain.obtain(hashes, required=False)
+                with self._chain.reading(hashes):
+                    await self._chain.in_thread(
                         partial(self._open_and_add, wanted, outdated, height)
                     )
 
@@ -443,15 +438,15 @@ class RecordIndex:
         Returns the number of records in the index. Searches keep working. Failures are logged and
         skipped."""
         after = b""
-        while page := await self._backend.in_thread(partial(self._records, after)):
+        while page := await self._chain.in_thread(partial(self._records, after)):
             after = page[-1]
             for _, error in await failing(partial(self.index, force=True), page, passing=(Busy,)):
                 _LOG.error("cannot index a record: %s", in_short(error))
-        return await self._backend.in_thread(self.__len__)
+        return await self._chain.in_thread(self.__len__)
 
     def _records(self, after: bytes) -> list[bytes]:
         start = RECORD.key(after) if after else b""
-        with self._backend.store.snapshot() as state:
+        with self._chain.snapshot() as state:
             found = islice(state.scan(RECORD.prefix, start), BATCH_RECORDS_MAX)
             return [key.removeprefix(RECORD.prefix) for key, _ in found]
 
@@ -495,8 +490,7 @@ class RecordIndex:
         """Returns two lists: the `records` to decrypt and index, and those that may have an
         outdated version in the index. Up-to-date records are skipped unless `force` is set."""
         wanted, outdated, indexed = [], [], self.known(records)
-        with self._backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
+        with self._chain.snapshot() as state:
             self._note_erased(state, (each for each in records if each not in indexed))
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
@@ -511,7 +505,7 @@ class RecordIndex:
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
         """Returns whether this organization wrote `record`, or it does not belong to a patient."""
-        if entry.organization == self._submitter.member:
+        if entry.organization == self._chain.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None
 

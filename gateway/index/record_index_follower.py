@@ -9,13 +9,13 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
+from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock, wait_until
 from gateway.index.record_index import CURSOR, RecordIndex
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordAmend, RecordPut, RecordRetract
-from node.backend import Backend
 from node.health.condition import CONSUMER_STALLED_S
 
 BATCH_RECORDS: Final = 64
@@ -43,7 +43,7 @@ class RecordIndexUpdater:
     def __init__(
         self,
         record_index: RecordIndex,
-        backend: Backend,
+        chain: Chain,
         member: str,
         awaited: Callable[[], int],
         changed: asyncio.Event,
@@ -52,7 +52,7 @@ class RecordIndexUpdater:
         pausing, because requests are waiting for them. A new request sets `changed`."""
         self._changed = changed
         self._record_index = record_index
-        self._backend = backend
+        self._chain = chain
         self._member = member
         self._organizations: dict[bytes, str] = {}
         self._awaited = awaited
@@ -100,11 +100,11 @@ class RecordIndexUpdater:
         if len(self._organizations) + len(unknown) > SENDERS_MAX:
             self._organizations.clear()
             unknown = list(senders)
-        found = await self._backend.in_thread(lambda: self._organizations_of(unknown))
+        found = await self._chain.in_thread(lambda: self._organizations_of(unknown))
         self._organizations.update(found)
 
     def _organizations_of(self, senders: Sequence[bytes]) -> dict[bytes, str]:
-        with self._backend.store.snapshot() as state:
+        with self._chain.snapshot() as state:
             entries = {each: queries.principal(state, each) for each in senders}
         return {each: entry.organization for each, entry in entries.items() if entry is not None}
 

@@ -20,14 +20,13 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias, get_args
 
+from gateway.core.chain import Chain
 from gateway.core.follower import (
     CHECKPOINT_BLOCKS,
     RETRY_S_MAX,
     RETRY_S_MIN,
     BlockReader,
-    tip_height,
 )
-from gateway.core.chain import Submitter
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.index.search.stamps import stamp_groups, stamp_row
 from gateway.keys.rights import IDENTITY_ACTIONS
@@ -229,20 +228,19 @@ class Visibility:
     def __init__(
         self,
         database: Database,
-        submitter: Submitter,
+        chain: Chain,
         regroup: Regroup,
         outdate: Outdate,
         relink: Relink,
     ) -> None:
         database.declare(SCHEMA)
         self._database = database
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._regroup = regroup
         self._outdate = outdate
         self._relink = relink
         self._blocks = BlockReader(
-            self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
+            self._chain, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
         self.height = 0
         """The last block whose permission changes have been applied or scheduled. If racing threads
@@ -260,7 +258,7 @@ class Visibility:
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
         found: dict[tuple[bytes, bytes, bytes], int] = {}
-        with self._state() as state:
+        with self._chain.snapshot() as state:
             for owner, wanted in by_owner.items():
                 if queries.organization_of_owner(state, owner) is not None:
                     found.update((each, 0) for each in wanted)
@@ -300,17 +298,15 @@ class Visibility:
         """Yields a read-only database transaction with the time limit `limit_s`, and a filter for
         the search index rows that `requester` may see. Raises `Busy` if the permission tables
         cannot catch up with the chain in time."""
-        tip, at_ms = tip_height(self._backend), self._submitter.next_block_ms()
+        tip, at_ms = self._chain.tip().height, self._chain.next_block_ms()
         until_s = time.monotonic() + CATCH_UP_S
         while self._step(tip, at_ms):
             if time.monotonic() > until_s:
                 raise Busy(
                     "gateway.behind", "the gateway is still applying earlier consent changes"
                 )
-        with self._state() as state:
-            error = reader_blocking_reason(
-                state, Actor(requester.principal, self._submitter.member)
-            )
+        with self._chain.snapshot() as state:
+            error = reader_blocking_reason(state, Actor(requester.principal, self._chain.member))
         purpose = _BITS[requester.purpose] if error is None else 0
         reader = self._number(requester.principal)
         parameters = (reader, purpose, reader)
@@ -329,7 +325,7 @@ class Visibility:
             if rows.one(first, parameters) is None:
                 return
         spent, bit = 0, _BITS[requester.purpose]
-        with self._database.writing() as rows, self._state() as state:
+        with self._database.writing() as rows, self._chain.snapshot() as state:
             while spent < SEARCH_COST_MAX and (found := rows.one(first, parameters)) is not None:
                 owner, number = found
                 reader = requester.principal if number else ANY_STAFF
@@ -353,7 +349,7 @@ class Visibility:
     async def run(self) -> None:
         """Keeps the permission tables up to date with the chain, until canceled."""
         await self._catch_up()
-        async for height in self._backend.heights(self.height):
+        async for height in self._chain.heights(self.height):
             if height % CHECKPOINT_BLOCKS and self._can_skip(height):
                 self.height = max(self.height, height)
             else:
@@ -364,15 +360,15 @@ class Visibility:
         or it is the next one and its cached copy has no action that affects permissions."""
         if height <= self.height:
             return True
-        fresh = self._backend.fresh(height) if height == self.height + 1 else None
+        fresh = self._chain.fresh(height) if height == self.height + 1 else None
         return fresh is not None and not self._blocks.from_memory(fresh).actions
 
     async def _catch_up(self) -> None:
-        step = partial(self._step, tip_height(self._backend), self._submitter.next_block_ms())
+        step = partial(self._step, self._chain.tip().height, self._chain.next_block_ms())
         pause_s = RETRY_S_MIN
         while True:
             try:
-                if not await self._backend.in_thread(step):
+                if not await self._chain.in_thread(step):
                     return
             except Exception as error:
                 if is_local(error):
@@ -398,7 +394,7 @@ class Visibility:
         with self._database.reading() as rows:
             if rows.one(due, (at_ms, 1)) is None:
                 return False
-        with self._database.writing() as rows, self._state() as state:
+        with self._database.writing() as rows, self._chain.snapshot() as state:
             for (owner,) in rows.all(due, (at_ms, STEP_PATIENTS_MAX)):
                 self._update(rows, state, owner)
         return True
@@ -407,7 +403,7 @@ class Visibility:
         with self._database.writing() as rows:
             height = cursors.height(rows, self.name)
             if rows.one("SELECT 1 FROM grp LIMIT 1") is None:  # An empty index needs no replay.
-                height = tip_height(self._backend)
+                height = self._chain.tip().height
                 cursors.advance(rows, self.name, height)
         self.height = self._stored = height
 
@@ -418,7 +414,7 @@ class Visibility:
         if actions or checkpoint:
             # Take the write lock even to find that a patient is not indexed, because a writer may
             # be adding their first group from an older state. Empty transactions are not synced.
-            with self._database.writing() as rows, self._state() as state:
+            with self._database.writing() as rows, self._chain.snapshot() as state:
                 changes = (
                     each for each in actions if isinstance(each, RecordAmend | RecordRetract)
                 )
@@ -435,7 +431,7 @@ class Visibility:
         """Recomputes all permission rows of one patient."""
 
         def all_readers() -> dict[bytes, int]:
-            named = named_staff(state, self._submitter.member, owner)
+            named = named_staff(state, self._chain.member, owner)
             return dict.fromkeys((ANY_STAFF, *named), _EVERY_PURPOSE)
 
         self._relink(rows, owner, same_person(state, owner), aliases_of(state, owner))
@@ -446,7 +442,7 @@ class Visibility:
         rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
         # Other authors' records never share a group, so an ending consent rewrites no index rows.
         is_decided = not any(decided.undecided.values())
-        shared = decided.shared_groups(self._submitter.owner) if is_decided else {}
+        shared = decided.shared_groups(self._chain.owner) if is_decided else {}
         for key, (number, before) in groups.items():
             indexed = shared.get(key, number)
             if indexed != before:
@@ -473,7 +469,7 @@ class Visibility:
         The callback `wanted` returns the readers to evaluate, each with a bit mask of purposes of
         use. The work stops after `cost_max` consents are examined. If the evaluation hits a defect,
         all access is denied."""
-        member, at_ms = self._submitter.member, self._submitter.next_block_ms()
+        member, at_ms = self._chain.member, self._chain.next_block_ms()
         try:
             decided = _Decisions(wanted())
             for reader, purposes in decided.undecided.items():
@@ -514,11 +510,6 @@ class Visibility:
 
     def _number(self, reader: bytes) -> int:
         return 0 if reader == ANY_STAFF else self._database.keys.number("reader", reader) | 1
-
-    @contextmanager
-    def _state(self) -> Iterator[DecodedState]:
-        with self._backend.store.snapshot() as snapshot:
-            yield DecodedState(snapshot)
 
 
 def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:

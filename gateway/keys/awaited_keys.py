@@ -12,9 +12,8 @@ from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
+from gateway.core.chain import Chain
 from gateway.core.errors import ReadError, Unavailable, Unreadable
-from gateway.core.follower import tip_height
-from gateway.core.chain import Submitter
 from gateway.keys.keyring import Keyring
 from ledger import queries
 from ledger.state import decoded
@@ -40,9 +39,8 @@ class WantedKey:
 class AwaitedKeys:
     """Looks up category keys and waits for pending key grants. Runs in the event loop."""
 
-    def __init__(self, submitter: Submitter, keyring: Keyring, grant_timeout_s: float) -> None:
-        self._submitter = submitter
-        self._backend = submitter.backend
+    def __init__(self, chain: Chain, keyring: Keyring, grant_timeout_s: float) -> None:
+        self._chain = chain
         self._keyring = keyring
         self._grant_timeout_s = grant_timeout_s
 
@@ -54,14 +52,14 @@ class AwaitedKeys:
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
         """Returns each wanted category key by its key name, or the error that explains why it is
         unavailable."""
-        height = tip_height(self._backend)
+        height = self._chain.tip().height
         found: Found = {}
         awaited: list[CategoryName] = []
         for name, is_logged in {each.name: each.is_logged for each in wanted}.items():
             key = await self._find(name)
             if key is not None:
                 found[name] = key
-            elif is_logged and name.author != self._submitter.owner:
+            elif is_logged and name.author != self._chain.owner:
                 awaited.append(name)
             else:
                 found[name] = Unavailable(
@@ -75,7 +73,7 @@ class AwaitedKeys:
         return found
 
     async def _find(self, name: CategoryName) -> CategoryKey | ReadError | None:
-        return await self._backend.in_thread(lambda: self._search(name))
+        return await self._chain.in_thread(lambda: self._search(name))
 
     def _search(self, name: CategoryName) -> CategoryKey | ReadError | None:
         try:
@@ -104,17 +102,17 @@ class AwaitedKeys:
         early because a granted key's attachment can arrive without a new block."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(POLL_S):
-                async for following in self._backend.heights(height):
+                async for following in self._chain.heights(height):
                     return following
         return height
 
     async def _not_granted(self, name: CategoryName) -> Unavailable:
         return Unavailable(
-            "key.not_granted", await self._backend.in_thread(lambda: self._explain_wait(name))
+            "key.not_granted", await self._chain.in_thread(lambda: self._explain_wait(name))
         )
 
     def _explain_wait(self, name: CategoryName) -> str:
-        state = decoded(self._backend.store.state)
+        state = decoded(self._chain.state)
         author = queries.organization_of_owner(state, name.author)
         if author is None:
             return "waiting for the patient to grant the key"

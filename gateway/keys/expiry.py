@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from client.crypto.category import CategoryName
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import FollowedBlock
-from gateway.core.chain import NoQuorum, Submitter
 from gateway.database import Database, Schema
 from gateway.keys.rights import current_name, next_end_ms
 from ledger.actions import Action
@@ -51,11 +51,11 @@ class ConsentExpiry:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         database: Database,
         rotate: Callable[[Sequence[CategoryName]], Awaitable[None]],
     ) -> None:
-        self._submitter = submitter
+        self._chain = chain
         self._rotate = rotate
         database.declare(SCHEMA)
         self._database = database
@@ -70,7 +70,7 @@ class ConsentExpiry:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the keys whose consents have expired by the timestamp of `block`."""
-        in_thread = self._submitter.backend.in_thread
+        in_thread = self._chain.in_thread
         await in_thread(partial(self._assign, block))
         errors: list[Exception] = []
         while ended := await in_thread(partial(self._assigned, block.height, len(errors))):
@@ -119,10 +119,10 @@ class ConsentExpiry:
         return keys.tag("expiry", owner), keys.tag("expiry", owner, category)
 
     async def _rotate_expired(self, ended: Sequence[ConsentEnd]) -> None:
-        names = [CategoryName(end.owner, end.category, self._submitter.owner, 0) for end in ended]
+        names = [CategoryName(end.owner, end.category, self._chain.owner, 0) for end in ended]
         await self._rotate(names)
         await self.watch(names)
-        await self._submitter.backend.in_thread(partial(self._delete, ended))
+        await self._chain.in_thread(partial(self._delete, ended))
 
     def _delete(self, ended: Sequence[ConsentEnd]) -> None:
         with self._database.writing() as rows:
@@ -134,12 +134,12 @@ class ConsentExpiry:
     async def watch(self, names: Iterable[CategoryName]) -> None:
         """Schedules a rotation of each given category key for when the next consent that covers it
         expires."""
-        if ends := await self._submitter.backend.in_thread(partial(self._next_expiries, names)):
-            await self._submitter.backend.in_thread(partial(self._store, ends))
+        if ends := await self._chain.in_thread(partial(self._next_expiries, names)):
+            await self._chain.in_thread(partial(self._store, ends))
 
     def _store(self, ends: Sequence[ConsentEnd]) -> None:
         with self._database.writing() as rows:
-            state = decoded(self._submitter.backend.store.state)
+            state = decoded(self._chain.state)
             for at_ms, owner, category in ends:
                 if at_ms >= 1 << 63 or is_erased(scope_of(state, owner), category):
                     continue
@@ -152,14 +152,13 @@ class ConsentExpiry:
                     self._soonest_ms = at_ms
 
     def _next_expiries(self, names: Iterable[CategoryName]) -> list[ConsentEnd]:
-        with self._submitter.backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
+        with self._chain.snapshot() as state:
             found = []
             for each in dict.fromkeys(names):
                 name = current_name(state, each.owner, each.category, each.author)
                 if name is None:
                     continue
-                end_ms = next_end_ms(state, name, self._submitter.next_block_ms())
+                end_ms = next_end_ms(state, name, self._chain.next_block_ms())
                 if end_ms is not None:
                     found.append(ConsentEnd(end_ms, name.owner, name.category))
             return found

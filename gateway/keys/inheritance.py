@@ -14,8 +14,8 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.handover import open_handover
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
+from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
@@ -37,30 +37,30 @@ class Inheritance(BlockConsumer):
     name = "handover"
     kinds: frozenset[type[Action]] = frozenset({HandoverOffer})
 
-    def __init__(self, submitter: Submitter) -> None:
-        self._submitter = submitter
-        self._chain_id = submitter.network.chain_id
+    def __init__(self, chain: Chain) -> None:
+        self._chain = chain
+        self._chain_id = chain.network.chain_id
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
         """Maps owner ID to member ID for each former member whose keys this one inherited."""
-        found = queries.predecessors(state, self._submitter.member)
+        found = queries.predecessors(state, self._chain.member)
         return {organization_owner(each): each for each in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
         """Returns the inherited private keys as (former member's owner ID, key). Raises `Busy` if
         this node has not downloaded them yet."""
-        found = self.authors(self._submitter.backend.store.state)
+        found = self.authors(self._chain.state)
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
         """Returns the category key `name`, using the private keys inherited from the former
         `member`. Returns None if it was erased or never sealed to that member. Raises `Busy` if a
         sealed key is not downloaded yet, or `Tampered` if it cannot be decrypted."""
-        return await self._submitter.backend.in_thread(lambda: self._open(name, member))
+        return await self._chain.in_thread(lambda: self._open(name, member))
 
     def _open(self, name: CategoryName, member: str) -> CategoryKey | None:
         place = (name.owner, name.category, name.author, name.epoch)
-        epoch = patient_queries.epoch(self._submitter.backend.store.state, *place)
+        epoch = patient_queries.epoch(self._chain.state, *place)
         if epoch is None:
             return None
         try:
@@ -75,11 +75,11 @@ class Inheritance(BlockConsumer):
             offer = each.action
             if not isinstance(offer, HandoverOffer):
                 continue
-            member = await self._submitter.backend.in_thread(partial(self._acceptable, offer))
+            member = await self._chain.in_thread(partial(self._acceptable, offer))
             if member is None:
                 continue
             try:
-                await self._submitter.commit_actions(HandoverAccept(offer.proposal, offer.sealed))
+                await self._chain.commit_actions(HandoverAccept(offer.proposal, offer.sealed))
             except Rejected as error:
                 _LOG.info("the ledger rejected the acceptance of a key handover: %s", error.code)
             else:
@@ -89,7 +89,7 @@ class Inheritance(BlockConsumer):
         """Returns the ID of the member that is handing over its keys in `offer`. Returns None
         unless the offer is still open, is meant for this organization, and has the keys that it
         lists."""
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
         assert proposal is not None, "a handover's proposal is missing from the state"
@@ -98,10 +98,10 @@ class Inheritance(BlockConsumer):
         )
         assert latest is not None, "a handover offer is missing from the state"
         member = proposal.subject.organization
-        is_ours = proposal.subject.successor == self._submitter.member
+        is_ours = proposal.subject.successor == self._chain.member
         if not is_ours or proposal.status != "approved" or latest.sealed != offer.sealed:
             return None
-        ours = self._submitter.wallet.organization_keys
+        ours = self._chain.wallet.organization_keys
         try:
             keys = open_handover(self._read(offer.sealed), self._chain_id, member, ours)
         except (AttachmentErased, InvalidMessage, Tampered):
@@ -119,9 +119,9 @@ class Inheritance(BlockConsumer):
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
         """Returns the private organization keys of the former `member`. They were handed over to
         this organization, either directly or through a chain of successors."""
-        if member == self._submitter.member:
-            return self._submitter.wallet.organization_keys
-        left = former_member(decoded(self._submitter.backend.store.state), member)
+        if member == self._chain.member:
+            return self._chain.wallet.organization_keys
+        left = former_member(decoded(self._chain.state), member)
         assert left is not None, "a predecessor must be a former member"
         assert left.successor is not None, "a predecessor must have a successor"
         assert left.handover is not None, "a predecessor must have handed over its keys"
@@ -136,7 +136,7 @@ class Inheritance(BlockConsumer):
 
     def _read(self, digest: bytes) -> bytes:
         try:
-            return self._submitter.backend.attachments.read(digest)
+            return self._chain.attachments.read(digest)
         except (AttachmentMissing, AttachmentDamaged):
             raise Busy(
                 "attachment.missing", "this node has not downloaded a sealed key yet"

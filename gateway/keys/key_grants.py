@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
+from gateway.core.chain import Chain
 from gateway.core.failures import Failures
-from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower, tip_height
-from gateway.core.chain import Submitter
+from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower
 from gateway.database import Database, cursors
 from gateway.database.sqlite import in_memory
 from gateway.keys.inheritance import Inheritance
@@ -29,7 +29,6 @@ from ledger.actions import Action
 from ledger.ids import access_id, owner_of
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, AccessLog
 from ledger.state import DecodedState, StateReader, decoded
-from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_GRANTS_MAX: Final = 64
@@ -59,15 +58,15 @@ class KeyGranter:
     name = "grants"
     kinds: frozenset[type[Action]] = frozenset({AccessLog})
 
-    def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, keyring: Keyring) -> None:
+        self._chain = chain
         self._keyring = keyring
-        self._inheritance = Inheritance(submitter)
+        self._inheritance = Inheritance(chain)
 
     def wants(self, block: FollowedBlock) -> bool:
         if _emergencies(block):
             return True  # Every member warns of a surge, even if it has no key to grant.
-        state = self._submitter.backend.store.state
+        state = self._chain.state
         inherited = self._inheritance.authors(state)
         return may_have_access(state, block, lambda it: bool(self._grantable(it, inherited)))
 
@@ -79,7 +78,7 @@ class KeyGranter:
         """
         accesses = list(_logged_accesses(block))
         if cited := _emergencies(block):
-            await self._submitter.backend.in_thread(lambda: self._warn_of_surges(cited))
+            await self._chain.in_thread(lambda: self._warn_of_surges(cited))
         for _ in range(ATTEMPTS_MAX):
             due = await self._pending(accesses)
             if not due:
@@ -93,7 +92,7 @@ class KeyGranter:
         """Logs a warning about any other organization that has used emergency access to patient
         records unusually often."""
         recent: dict[str, int] = {}
-        with self._submitter.backend.store.snapshot() as state:
+        with self._chain.snapshot() as state:
             for each in emergencies:
                 opened = patient_queries.emergency(state, each)
                 assert opened is not None, "the emergency that an access cites is missing"
@@ -102,7 +101,7 @@ class KeyGranter:
                         opened.recent, recent.get(opened.organization, 0)
                     )
         for member, count in recent.items():
-            if member != self._submitter.member:
+            if member != self._chain.member:
                 _LOG.warning(
                     "%s has opened %d emergencies in a short time and is reading records "
                     "under one of them; run medlock emergency list --as AUDITOR to see those "
@@ -112,12 +111,11 @@ class KeyGranter:
                 )
 
     async def _pending(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
-        return await self._submitter.backend.in_thread(lambda: self._find_pending(accesses))
+        return await self._chain.in_thread(lambda: self._find_pending(accesses))
 
     def _find_pending(self, accesses: Sequence[bytes]) -> list[PendingGrant]:
-        with self._submitter.backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
-            at_ms = self._submitter.next_block_ms()
+        with self._chain.snapshot() as state:
+            at_ms = self._chain.next_block_ms()
             # Keys are granted per organization, so its individual readers share one grant.
             found: dict[tuple[CategoryName, bytes], PendingGrant] = {}
             inherited = self._inheritance.authors(state)
@@ -144,7 +142,7 @@ class KeyGranter:
 
     def _grantable(self, entry: AccessEntry, inherited: Container[bytes]) -> list[AccessedContent]:
         """Returns the contents of the access `entry` whose keys this gateway must grant."""
-        is_foreign, owner = entry.organization != self._submitter.member, self._submitter.owner
+        is_foreign, owner = entry.organization != self._chain.member, self._chain.owner
         return [
             it
             for it in entry.contents
@@ -163,15 +161,15 @@ class KeyGranter:
         available = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
         if not available:
             return True
-        builder = self._submitter.builder()
+        builder = self._chain.builder()
 
         def seal() -> None:
             for each, key in available:
                 builder.grant_key(each.access, key, each.reader, each.predecessor)
 
-        await self._submitter.backend.in_thread(seal)
+        await self._chain.in_thread(seal)
         try:
-            committed = await self._submitter.commit(builder)
+            committed = await self._chain.commit(builder)
         except Rejected as error:
             # Either the consent was just revoked, or the key was granted before a restart.
             _LOG.info("the ledger rejected a key grant: %s", error.code)
@@ -235,7 +233,7 @@ def _recipient(state: DecodedState, reader: bytes, member: str | None) -> Recipi
 
 
 async def run_standby(
-    backend: Backend, database: Database, granter: KeyGranter, regular: Callable[[], int]
+    chain: Chain, database: Database, granter: KeyGranter, regular: Callable[[], int]
 ) -> None:
     """Keeps granting keys while the database is unavailable or being rebuilt.
 
@@ -247,7 +245,7 @@ async def run_standby(
     async def until(*, needed: bool) -> None:
         while True:
             await asyncio.sleep(STANDBY_POLL_S)
-            is_behind = tip_height(backend) - regular() > STANDBY_LAG_BLOCKS
+            is_behind = chain.tip().height - regular() > STANDBY_LAG_BLOCKS
             if needed == (database.problem is not None or is_behind):
                 return
 
@@ -255,9 +253,9 @@ async def run_standby(
         await until(needed=True)
         with closing(in_memory()) as scratch:
             heights = cursors.Cursors(scratch)
-            start = max(regular(), tip_height(backend) - CHECKPOINT_BLOCKS)
-            await backend.in_thread(partial(heights.advance, granter.name, start))
-            follower = Follower(backend, heights, [granter], Failures(scratch, backend))
+            start = max(regular(), chain.tip().height - CHECKPOINT_BLOCKS)
+            await chain.in_thread(partial(heights.advance, granter.name, start))
+            follower = Follower(chain, heights, [granter], Failures(scratch, chain))
             async with asyncio.TaskGroup() as tasks:
                 following = tasks.create_task(follower.run())
                 await until(needed=False)

@@ -12,7 +12,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.errors import NotARecipient, Tampered
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from ledger.access import patient_queries
@@ -28,8 +28,8 @@ FOREIGN_SEALS_MAX: Final = 65_536
 class Keyring:
     """The category keys that the organization has stored or can decrypt."""
 
-    def __init__(self, submitter: Submitter, vault: Vault) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, vault: Vault) -> None:
+        self._chain = chain
         self._vault = vault
         self._foreign_seals: OrderedDict[bytes, None] = OrderedDict()
 
@@ -44,26 +44,26 @@ class Keyring:
         It searches the vault, then the key's original sealed copies, then key grants. Raises
         `Tampered` if a seal addressed to this organization cannot be decrypted.
         """
-        return await self._submitter.backend.in_thread(lambda: self.search(name))
+        return await self._chain.in_thread(lambda: self.search(name))
 
     def is_fetched(self, name: CategoryName) -> bool:
         """Returns whether the attachment with the sealed copies of the category key `name` is
         downloaded, erased or unknown. Otherwise, `find` may return None now and succeed later.
         Blocking."""
-        backend = self._submitter.backend
+        chain = self._chain
         place = (name.owner, name.category, name.author, name.epoch)
-        epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
+        epoch, attachments = patient_queries.epoch(chain.state, *place), chain.attachments
         return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
         """Returns who the category key `name` was first sealed to, or None if unknown. Blocking."""
         epoch = patient_queries.epoch(
-            self._submitter.backend.store.state, name.owner, name.category, name.author, name.epoch
+            self._chain.state, name.owner, name.category, name.author, name.epoch
         )
         if epoch is None:
             return None
         try:
-            seals = SEALS.decode(self._submitter.backend.attachments.read(epoch.seals))
+            seals = SEALS.decode(self._chain.attachments.read(epoch.seals))
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged, InvalidMessage):
             return None
         return frozenset(each.recipient for each in seals.seals)
@@ -76,7 +76,7 @@ class Keyring:
             if has_vault and (kept := self.kept(name)) is not None:
                 return kept
         tampered: Tampered | None = None
-        for digest in self._seal_attachments(self._submitter.backend.store.state, name):
+        for digest in self._seal_attachments(self._chain.state, name):
             if digest in self._foreign_seals:
                 continue
             try:
@@ -103,7 +103,7 @@ class Keyring:
         # Checked inside the transaction, so that a concurrent erasure is either visible here or
         # deletes the key afterward.
         with suppress(DatabaseProblem), self._vault.database.writing():
-            state = decoded(self._submitter.backend.store.state)
+            state = decoded(self._chain.state)
             for key in keys:
                 if not is_erased(scope_of(state, key.name.owner), key.name.category):
                     store(key)
@@ -114,18 +114,18 @@ class Keyring:
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:
             yield epoch.seals
-        key_grant = KEY_GRANT.get(decoded(state), *place, self._submitter.owner)
+        key_grant = KEY_GRANT.get(decoded(state), *place, self._chain.owner)
         if key_grant is not None:
             yield key_grant.sealed
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:
-            seals = self._submitter.backend.attachments.read(digest)
+            seals = self._chain.attachments.read(digest)
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
             return None
         try:
             return open_category_key(
-                seals, name, self._submitter.network.chain_id, self._submitter.wallet.keyring()
+                seals, name, self._chain.network.chain_id, self._chain.wallet.keyring()
             )
         except NotARecipient:
             self._remember_foreign(digest)

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.chain import NoQuorum, Submitter
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
@@ -74,22 +74,21 @@ class KeyResealer(BlockConsumer):
     name = "reseal"
     kinds: frozenset[type[Action]] = KEY_CHANGES | {CategoryOpen}
 
-    def __init__(self, submitter: Submitter, keyring: Keyring, rotator: KeyRotator) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, keyring: Keyring, rotator: KeyRotator) -> None:
+        self._chain = chain
         self._keyring = keyring
         self._rotator = rotator
-        self._inheritance = Inheritance(submitter)
+        self._inheritance = Inheritance(chain)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the category keys of each patient whose encryption key changed, and seals the old
         ones to the new key. If this gateway lacks one, it seals the rest and then raises."""
-        in_thread = self._submitter.backend.in_thread
-        store = self._submitter.backend.store
+        in_thread = self._chain.in_thread
         for patient in await in_thread(
-            lambda: principals_with_new_keys(decoded(store.state), block)
+            lambda: principals_with_new_keys(decoded(self._chain.state), block)
         ):
             current = await in_thread(partial(self._current, patient))
-            ours = [each for each in current if each.author == self._submitter.owner]
+            ours = [each for each in current if each.author == self._chain.owner]
             if not current:
                 continue
             if await in_thread(partial(self._needs_rotation, patient, ours)):
@@ -104,7 +103,7 @@ class KeyResealer(BlockConsumer):
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
         """Returns this organization's first key name for each category that `block` creates."""
         return [
-            CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
+            CategoryName(action.owner, action.category, self._chain.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
             if isinstance(action, CategoryOpen)
         ]
@@ -112,7 +111,7 @@ class KeyResealer(BlockConsumer):
     def _raced_epochs(self, block: FollowedBlock) -> list[CategoryName]:
         """Returns the names of the category keys that were created in `block` so soon after a
         patient got a new encryption key that they may be sealed to the old one."""
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         return [
             name
             for name in self._first_epochs(block)
@@ -121,7 +120,7 @@ class KeyResealer(BlockConsumer):
         ]
 
     async def _reseal_all(self, patient: bytes, current: Sequence[CategoryName]) -> None:
-        due = await self._submitter.backend.in_thread(partial(self._pending, patient, current))
+        due = await self._chain.in_thread(partial(self._pending, patient, current))
         keys = [
             key
             for name in due.names
@@ -133,17 +132,16 @@ class KeyResealer(BlockConsumer):
             raise LookupError("cannot reseal a category key because this gateway does not have it")
 
     def _current(self, patient: bytes) -> list[CategoryName]:
-        state = decoded(self._submitter.backend.store.state)
-        authors = (self._submitter.owner, *self._inheritance.authors(state))
+        state = decoded(self._chain.state)
+        authors = (self._chain.owner, *self._inheritance.authors(state))
         names = [name for author in authors for name in current_names(state, patient, author)]
         return [each for each in names if not is_category_erased(state, patient, each.category)]
 
     def _pending(self, patient: bytes, current: Sequence[CategoryName]) -> _PendingReseal:
-        with self._submitter.backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
+        with self._chain.snapshot() as state:
             entry = queries.principal(state, patient)
             assert entry is not None, "a patient whose keys changed is missing from the state"
-            key = entry.key_for(self._submitter.member)
+            key = entry.key_for(self._chain.member)
             names = [
                 CategoryName(patient, category, author, epoch)
                 for category, author in ((each.category, each.author) for each in current)
@@ -167,7 +165,7 @@ class KeyResealer(BlockConsumer):
         """Returns whether the category keys named in `current` must still be rotated after
         `patient` got a new encryption key. That is so until one of them is granted to the patient
         after that change."""
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
             each.reader == patient and each.entry.granted_ms > changed_ms
@@ -184,7 +182,7 @@ class KeyResealer(BlockConsumer):
             return None
 
     async def _reseal(self, due: _PendingReseal, keys: Sequence[CategoryKey]) -> None:
-        builder = self._submitter.builder()
+        builder = self._chain.builder()
 
         def seal() -> None:
             for key in keys:
@@ -192,46 +190,46 @@ class KeyResealer(BlockConsumer):
                     key, due.patient, due.changed_ms, due.inherited.get(key.name.author)
                 )
 
-        await self._submitter.backend.in_thread(seal)
+        await self._chain.in_thread(seal)
         try:
-            committed = await self._submitter.commit(builder)
+            committed = await self._chain.commit(builder)
         except Rejected as error:
             # Another key change or an erasure came first. `Busy` retries against the new state.
             raise Busy(error.code, "the ledger rejected the resealed keys") from None
         _LOG.info("resealed %d keys at height %d", len(keys), committed.height)
 
 
-async def complete_changes(submitter: Submitter) -> None:
+async def complete_changes(chain: Chain) -> None:
     """Periodically completes the identity changes whose waiting period has ended. A block consumer
     could not do this, because an idle network produces no blocks."""
     while True:
         await asyncio.sleep(CHANGES_POLL_S)
-        await complete_due_changes(submitter)
+        await complete_due_changes(chain)
 
 
-async def complete_due_changes(submitter: Submitter) -> None:
+async def complete_due_changes(chain: Chain) -> None:
     """Completes or withdraws this member's identity changes whose deadlines have come. A change
     that cannot be committed now is left for the next call."""
 
     def find_due() -> list[bytes]:
-        with submitter.backend.store.snapshot() as state:
-            found = identity_changes_open(state, submitter.member, CHANGES_MAX)
-        return [change for _, change, entry in found if entry.due_ms <= submitter.next_block_ms()]
+        with chain.snapshot() as state:
+            found = identity_changes_open(state, chain.member, CHANGES_MAX)
+        return [change for _, change, entry in found if entry.due_ms <= chain.next_block_ms()]
 
-    for change in await submitter.backend.in_thread(find_due):
+    for change in await chain.in_thread(find_due):
         try:
-            await _finish_change(submitter, change)
+            await _finish_change(chain, change)
         except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
             _LOG.debug("cannot complete an identity change yet: %s", unavailable.code)
 
 
-async def _finish_change(submitter: Submitter, change: bytes) -> None:
+async def _finish_change(chain: Chain, change: bytes) -> None:
     try:
-        committed = await submitter.commit_actions(IdentityComplete(change))
+        committed = await chain.commit_actions(IdentityComplete(change))
     except Rejected as rejection:
         # The change would otherwise stay due forever, and hold up the ones behind it. The ledger
         # lets a service withdraw only a change that has expired or lost its grounds.
-        await submitter.commit_actions(IdentityCancel(change))
+        await chain.commit_actions(IdentityCancel(change))
         _LOG.warning("withdrew an identity change that cannot be completed: %s", rejection.code)
     else:
         _LOG.info("completed an identity change at height %d", committed.height)

@@ -33,8 +33,8 @@ from chain.errors import Rejected
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import seal
 from client.errors import Tampered
+from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.chain import Submitter
 from gateway.core.turns import Turns
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring
@@ -87,11 +87,11 @@ class KeyRotator(BlockConsumer):
         }
     )
 
-    def __init__(self, submitter: Submitter, vault: Vault, keyring: Keyring) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, vault: Vault, keyring: Keyring) -> None:
+        self._chain = chain
         self._keyring = keyring
         self._rotating = Turns()
-        self.expiry = ConsentExpiry(submitter, vault.database, self.rotate)
+        self.expiry = ConsentExpiry(chain, vault.database, self.rotate)
         """A second block consumer, which triggers rotations when consents expire."""
 
     # Rotations triggered by blocks.
@@ -99,7 +99,7 @@ class KeyRotator(BlockConsumer):
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the category keys of the patients whose readers lost access in `block`, and
         schedules further rotations for when their remaining consents expire."""
-        relinked = await self._submitter.backend.in_thread(lambda: self._relinked(block))
+        relinked = await self._chain.in_thread(lambda: self._relinked(block))
         patients = (*_patients(block.actions), *relinked)
         names = [name for each in patients for name in await self._own_keys(each)]
         await self.rotate(names)
@@ -112,27 +112,25 @@ class KeyRotator(BlockConsumer):
     def _relinked(self, block: FollowedBlock) -> list[bytes]:
         """Returns the patients affected by the merges and separations that `block` proposes or
         advances."""
-        changes = changes_in(decoded(self._submitter.backend.store.state), block).values()
+        changes = changes_in(decoded(self._chain.state), block).values()
         return [it for each in changes if each.signing_key is None for it in each.patients]
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
         """Rotates those of the category keys `names` that are not sealed to the patient who owns
         them. Raises `InvalidMessage` while that patient's encryption key is unusable."""
-        unsealed = await self._submitter.backend.in_thread(
-            lambda: self._not_sealed_to_patient(names)
-        )
+        unsealed = await self._chain.in_thread(lambda: self._not_sealed_to_patient(names))
         if unsealed:
             await self.rotate(unsealed, force=True)
 
     def _not_sealed_to_patient(self, names: Sequence[CategoryName]) -> list[CategoryName]:
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         found = []
         for name in names:
             sealed_to = self._keyring.recipients(name)
             if sealed_to is None or name.owner in sealed_to:
                 continue
             patient = queries.principal(state, name.owner)
-            key = None if patient is None else patient.key_for(self._submitter.member)
+            key = None if patient is None else patient.key_for(self._chain.member)
             if key is not None and not is_category_erased(state, name.owner, name.category):
                 seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
@@ -140,10 +138,10 @@ class KeyRotator(BlockConsumer):
 
     async def _own_keys(self, owner: bytes) -> list[CategoryName]:
         def look() -> list[CategoryName]:
-            state = decoded(self._submitter.backend.store.state)
-            return current_names(state, owner, self._submitter.owner)
+            state = decoded(self._chain.state)
+            return current_names(state, owner, self._chain.owner)
 
-        return await self._submitter.backend.in_thread(look)
+        return await self._chain.in_thread(look)
 
     # Rotations before a write.
 
@@ -154,16 +152,16 @@ class KeyRotator(BlockConsumer):
         A category in which this organization has no key yet is left out. Raises `Rejected`,
         `NoQuorum` or `Busy`.
         """
-        backend = self._submitter.backend
-        overdue, current = await backend.in_thread(lambda: self._inspect(names))
+        chain = self._chain
+        overdue, current = await chain.in_thread(lambda: self._inspect(names))
         if overdue:
             await self.rotate(names)
             # The earlier result names the epochs that just ended, so look them up again.
-            _, current = await backend.in_thread(lambda: self._inspect(names))
+            _, current = await chain.in_thread(lambda: self._inspect(names))
         keys = []
         for name in current:
             key = await self._find(name)
-            if key is None and await backend.in_thread(partial(self._is_erased, name)):
+            if key is None and await chain.in_thread(partial(self._is_erased, name)):
                 raise Rejected("scope.erased", "category")
             if key is None:
                 # Opening the next epoch does not require the current key.
@@ -171,7 +169,7 @@ class KeyRotator(BlockConsumer):
                     "a category key is missing, so the gateway starts a new epoch with a new key"
                 )
                 await self.rotate([name], force=True)
-                _, (fresh,) = await backend.in_thread(partial(self._inspect, [name]))
+                _, (fresh,) = await chain.in_thread(partial(self._inspect, [name]))
                 key = await self._find(fresh)
             if key is None:
                 raise Rejected("category.not_open", "category")
@@ -179,9 +177,7 @@ class KeyRotator(BlockConsumer):
         return keys
 
     def _is_erased(self, name: CategoryName) -> bool:
-        return is_category_erased(
-            decoded(self._submitter.backend.store.state), name.owner, name.category
-        )
+        return is_category_erased(decoded(self._chain.state), name.owner, name.category)
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
         """Rotates those of the given category keys that are no longer safe for writing, or all of
@@ -202,7 +198,7 @@ class KeyRotator(BlockConsumer):
     async def _overdue(
         self, names: Sequence[CategoryName], *, force: bool
     ) -> list[OverdueRotation]:
-        look = self._submitter.backend.in_thread
+        look = self._chain.in_thread
         overdue, _ = await look(lambda: self._inspect(names, force=force))
         return overdue
 
@@ -211,19 +207,18 @@ class KeyRotator(BlockConsumer):
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
         """Returns (overdue rotations, key names of the latest epochs) for the category keys
         `names`. With `force`, every unerased key of a patient counts as overdue."""
-        with self._submitter.backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
-            at_ms = self._submitter.next_block_ms()
+        with self._chain.snapshot() as state:
+            at_ms = self._chain.next_block_ms()
             current = _current(state, names)
             overdue = [
-                OverdueRotation(name, _recipients(state, name, self._submitter, at_ms))
+                OverdueRotation(name, _recipients(state, name, self._chain, at_ms))
                 for name in current
-                if name.owner != self._submitter.owner
+                if name.owner != self._chain.owner
                 and not is_category_erased(state, name.owner, name.category)
                 and (
                     force
                     or has_epoch_ended(state, name, at_ms)
-                    or not is_opened_by(state, name, self._submitter.wallet.principal)
+                    or not is_opened_by(state, name, self._chain.wallet.principal)
                     or has_lapsed(state, name, at_ms)
                     or may_be_sealed_to_old_key(state, name)
                 )
@@ -232,7 +227,7 @@ class KeyRotator(BlockConsumer):
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
         """Commits and stores a new category key per rotation. Returns False on rejection."""
-        builder = self._submitter.builder()
+        builder = self._chain.builder()
 
         def seal() -> list[CategoryKey]:
             # The new key is random, so a zero placeholder can stand in for the current secret.
@@ -241,15 +236,15 @@ class KeyRotator(BlockConsumer):
                 for each in overdue
             ]
 
-        fresh = await self._submitter.backend.in_thread(seal)
+        fresh = await self._chain.in_thread(seal)
         try:
-            committed = await self._submitter.commit(builder)
+            committed = await self._chain.commit(builder)
         except Rejected as error:
             _LOG.info("the ledger rejected a key rotation: %s", error.code)
             return False
         # Store only after the commit. If another rotation had won the race, the vault would have a
         # key that no one else has, under the name of the committed key.
-        await self._submitter.backend.in_thread(lambda: self._keyring.keep(*fresh))
+        await self._chain.in_thread(lambda: self._keyring.keep(*fresh))
         _LOG.info("rotated %d keys at height %d", len(fresh), committed.height)
         return True
 
@@ -284,7 +279,7 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
 
 
 def _recipients(
-    state: DecodedState, name: CategoryName, author: Submitter, at_ms: int
+    state: DecodedState, name: CategoryName, author: Chain, at_ms: int
 ) -> tuple[Recipient, ...]:
     """Returns the recipients of a rotated category key: the patient, the author, and the readers
     whose consent gives them a standing key."""

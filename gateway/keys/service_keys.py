@@ -21,8 +21,8 @@ from client.wallets.key_replacement import (
     with_pending_organization_key,
 )
 from client.wallets.wallet import Wallet
+from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
-from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import organization_of
@@ -54,32 +54,32 @@ class ServiceKeys:
     name = "keys"
     kinds: frozenset[type[Action]] = frozenset({KeyRotate, OrganizationRekey})
 
-    def __init__(self, submitter: Submitter, update: UpdateWallet) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, update: UpdateWallet) -> None:
+        self._chain = chain
         self._update = update
         self._changing = threading.Lock()
 
     async def prepare_service_keys(self) -> GenesisPrincipal:
         """Generates and saves new service keys, and returns their public keys. Raises `Busy` if the
         service wallet cannot be written, or `WalletError` if it is unusable."""
-        random = self._submitter.random
+        random = self._chain.random
         return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
 
     async def prepare_organization_key(self, administrator: bytes) -> EncryptionKey:
         """Generates and saves a new organization key, and returns its public key. Raises `Busy` or
         `WalletError` if the service wallet cannot be updated. Raises `Rejected` if the key was
         replaced so recently that the ledger would not let `administrator` replace it again."""
-        submitter = self._submitter
+        chain = self._chain
 
         def add(wallet: Wallet) -> Wallet:
-            state = decoded(submitter.backend.store.state)
-            check_interval(state, submitter.member, administrator, submitter.next_block_ms())
-            return with_pending_organization_key(wallet, submitter.random)
+            state = decoded(chain.state)
+            check_interval(state, chain.member, administrator, chain.next_block_ms())
+            return with_pending_organization_key(wallet, chain.random)
 
         return (await self._change(add)).organization_keys[-1].public
 
     def wants(self, block: FollowedBlock) -> bool:
-        service = self._submitter.wallet.principal
+        service = self._chain.wallet.principal
         return any(
             isinstance(each.action, OrganizationRekey)
             or (isinstance(each.action, KeyRotate) and each.action.principal == service)
@@ -91,43 +91,40 @@ class ServiceKeys:
 
     async def activate_registered_keys(self) -> None:
         """Switches to the keys registered on the ledger and updates the wallet file."""
-        wallet = self._submitter.wallet
-        if (
-            await self._submitter.backend.in_thread(lambda: self._with_registered_keys(wallet))
-            != wallet
-        ):
+        wallet = self._chain.wallet
+        if await self._chain.in_thread(lambda: self._with_registered_keys(wallet)) != wallet:
             await self._change(self._with_registered_keys)
 
     def document(self) -> KeysDocument:
         """Returns the `gateway.keys` section of the node status."""
-        submitter = self._submitter
-        state, at_ms = decoded(submitter.backend.store.state), submitter.next_block_ms()
-        wallet = self._with_registered_keys(submitter.wallet)
-        last = rekeyings(state).of(submitter.member)
+        chain = self._chain
+        state, at_ms = decoded(chain.state), chain.next_block_ms()
+        wallet = self._with_registered_keys(chain.wallet)
+        last = rekeyings(state).of(chain.member)
         return KeysDocument(
             wallet.principal,
             wallet.signing_key.public in queries.sender_keys(state, wallet.principal, at_ms),
-            submitter.has_organization_key(),
+            chain.has_organization_key(),
             None if last is None else last.replaced_ms,
             None if last is None else last.overlap_until_ms,
             last is not None and at_ms < last.overlap_until_ms,
         )
 
     def _with_registered_keys(self, wallet: Wallet) -> Wallet:
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         entry = queries.principal(state, wallet.principal)
-        organization = organization_of(state, self._submitter.member)
+        organization = organization_of(state, self._chain.member)
         wallet = activate_organization_key(wallet, organization.encryption_key)
         return wallet if entry is None else activate_pending_keys(wallet, entry)
 
     async def _change(self, change: Callable[[Wallet], Wallet]) -> Wallet:
         def work() -> Wallet:
             with self._changing:
-                self._submitter.wallet = self._update(change)
-                return self._submitter.wallet
+                self._chain.wallet = self._update(change)
+                return self._chain.wallet
 
         try:
-            return await self._submitter.backend.in_thread(work)
+            return await self._chain.in_thread(work)
         except OSError:
             # An uncaught `OSError` would stop the node.
             cause = (

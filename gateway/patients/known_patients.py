@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager
 from itertools import combinations
 from typing import Final, NamedTuple
 
+from gateway.core.chain import Chain
 from gateway.core.turns import Claims
 from gateway.fhir.demographics import (
     DETAILS,
@@ -26,7 +27,7 @@ from ledger.identity.persons import are_separated, join_of, same_person, survivo
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.state import DecodedState, decoded
-from node.backend import Backend, Busy
+from node.backend import Busy
 
 CONTRADICTED: Final = "patient.another_person"
 
@@ -56,7 +57,7 @@ class KnownPatients:
 
     def __init__(
         self,
-        backend: Backend,
+        chain: Chain,
         vault: Vault,
         systems: Iterable[str],
         moved_height: Callable[[], int],
@@ -64,7 +65,7 @@ class KnownPatients:
         """Joins and separations make the gateway move records to another pseudonym. The callback
         `moved_height()` returns the block height up to which it has finished doing so."""
         self._moved_height = moved_height
-        self._backend = backend
+        self._chain = chain
         self._vault = vault
         self._systems = frozenset(systems)
         self._claims = Claims()
@@ -149,7 +150,7 @@ class KnownPatients:
         because a write would find only some of them. A failed move does not block writes."""
         link = join_of(state, owner_of(record))
         if link is not None:
-            done = self._backend.store.header(self._moved_height())
+            done = self._chain.header(self._moved_height())
             if not done or done.timestamp_ms < link.linked_ms or is_record_erased(state, record):
                 raise Busy("patient.moving", "the patient's records are being moved after a join")
 
@@ -298,7 +299,7 @@ class KnownPatients:
         return [person for each in ids for _, person in self._vault.patients_of(each)]
 
     def _state(self) -> DecodedState:
-        return decoded(self._backend.store.state)
+        return decoded(self._chain.state)
 
 
 def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:

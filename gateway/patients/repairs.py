@@ -18,10 +18,10 @@ from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.errors import Denied, Unavailable
 from gateway.core.fence import Fence
 from gateway.core.follower import FollowedBlock
-from gateway.core.submitter import NoQuorum, Submitter
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
 from gateway.fhir.separation import StoredRecord, separate_records, with_new_ids
@@ -59,7 +59,7 @@ from ledger.schema.identity_change import (
 )
 from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
-from ledger.state import DecodedState, decoded
+from ledger.state import decoded
 from ledger.succession import acting_for
 from node.backend import Busy
 
@@ -107,14 +107,13 @@ class PatientRepairs:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         vault: Vault,
         reader: AuditedReader,
         writer: RecordWriter,
         fence: Fence,
     ) -> None:
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._vault = vault
         self._reader = reader
         self._writer = writer
@@ -126,17 +125,17 @@ class PatientRepairs:
         `actor` is None for an admission feed. If a feed repeats a merge, the ID of the existing
         change is returned. Raises `Rejected`, `NoQuorum` or `Busy`."""
         token = await self._fence.token()
-        state = decoded(self._backend.store.state)
+        state = decoded(self._chain.state)
         for link in links_of(state, patient) if actor is None else ():
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
                 return link.change
         if actor is None and not are_separated(state, patient, into):
-            proposed = await self._backend.in_thread(lambda: self._changes(patient, "merge"))
+            proposed = await self._chain.in_thread(lambda: self._changes(patient, "merge"))
             for change, entry in proposed:
-                is_feeds = entry.proposer.principal == self._submitter.wallet.principal
+                is_feeds = entry.proposer.principal == self._chain.wallet.principal
                 if is_feeds and entry.patients[1] == into:
                     return change
-        change = self._submitter.builder().new_case(patient)
+        change = self._chain.builder().new_case(patient)
         proposal = PatientMerge(change, actor, into)
         await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
         return change
@@ -149,11 +148,11 @@ class PatientRepairs:
         the proposer, `actor`, cannot read the records. Can also raise `Rejected`, `NoQuorum` or
         `Busy`.
         """
-        in_thread, member = self._backend.in_thread, self._submitter.member
-        now_ms = self._submitter.next_block_ms()
+        in_thread, member = self._chain.in_thread, self._chain.member
+        now_ms = self._chain.next_block_ms()
 
         def find() -> tuple[list[_Record], list[_Record]]:
-            state = decoded(self._backend.store.state)
+            state = decoded(self._chain.state)
             check_join(state, Actor(actor, member), patient, into, now_ms)
             # Any hospital can write a Patient, so trust only the hospital that issued the card.
             home = check_registered(state, into, "into").organization
@@ -167,7 +166,7 @@ class PatientRepairs:
         card = [it for _, it in found or ()]
         current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
         # A join that is repeated for the remaining records may have no Patient left to compare.
-        is_repeated = joined_to(decoded(self._backend.store.state), patient) == into
+        is_repeated = joined_to(decoded(self._chain.state), patient) == into
         for one in current or ([] if is_repeated else [{}]):
             differing = [unproven(one, other, now_ms) for other in card or [{}]]
             if all(differing):
@@ -177,8 +176,8 @@ class PatientRepairs:
             if is_same and entry.status in {"proposed", "waiting"}:
                 return change
         corrections = await self._corrections(actor, [each for each, _ in own])
-        change = self._submitter.builder().new_case(patient)
-        await self._submitter.commit_actions(PatientJoin(change, actor, into, corrections))
+        change = self._chain.builder().new_case(patient)
+        await self._chain.commit_actions(PatientJoin(change, actor, into, corrections))
         return change
 
     async def _patients(
@@ -191,7 +190,7 @@ class PatientRepairs:
             ids = {each.id: each for each in chunk}
             last = [each.sealed()[-1] for each in chunk]
             opened = await self._read(actor, last, ids if required else ())
-            if found := await self._backend.in_thread(partial(_patients_in, opened.values())):
+            if found := await self._chain.in_thread(partial(_patients_in, opened.values())):
                 yield [(ids[record], resource) for record, resource in found]
 
     async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
@@ -214,20 +213,20 @@ class PatientRepairs:
         If there are too many records for one identity change, it proposes several. Raises
         `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
         """
-        records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
+        records = await self._chain.in_thread(lambda: self._records(patient)) if chosen else []
         named = set(chosen)
         # Patient records come next, because the other records are assigned by referring to them.
-        patients = dict(await self._backend.in_thread(lambda: self._vault.patients_of(patient)))
+        patients = dict(await self._chain.in_thread(lambda: self._vault.patients_of(patient)))
         records.sort(key=lambda each: (each.id not in named, each.id not in patients))
         records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
         if not named <= {each.id for each in records}:
             raise Rejected("record.unknown", "records")
         if chosen:
-            await self._backend.in_thread(lambda: self._check_not_held(patient))
+            await self._chain.in_thread(lambda: self._check_not_held(patient))
         opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
         first = {each.id: each.versions[0].transaction for each in records}
         stored = (StoredRecord(it, first[it], _resource(opened[it, n].content)) for it, n in opened)
-        division = await self._backend.in_thread(lambda: separate_records([*stored], chosen))
+        division = await self._chain.in_thread(lambda: separate_records([*stored], chosen))
         moved, changes = sorted(division.moved), []
         async with self._separating:
             for start in range(0, len(moved) or 1, MOVED_RECORDS_MAX):
@@ -244,14 +243,14 @@ class PatientRepairs:
         """Proposes a separation that moves `records` to `other`, or to a new patient if that is
         None. Returns the IDs of the identity change and of that patient. If the same proposal is
         already pending, returns its IDs instead."""
-        for change, entry in await self._backend.in_thread(
+        for change, entry in await self._chain.in_thread(
             lambda: self._changes(patient, "separation")
         ):
             is_same = (entry.proposer.principal, entry.records) == (actor, records)
             if is_same and entry.status == "proposed" and other in {None, entry.patients[1]}:
                 return change, entry.patients[1]
         new = [self._writer.new_patient()] if other is None else []
-        change = self._submitter.builder().new_case(patient)
+        change = self._chain.builder().new_case(patient)
         proposal = PatientSeparate(change, actor, other or new[0].principal, records)
         await self._writer.write([], lambda draft: draft.builder.add(proposal), patients=new)
         return change, proposal.other
@@ -263,7 +262,7 @@ class PatientRepairs:
     def _late_joins(self, block: FollowedBlock) -> set[bytes]:
         """Returns the IDs of the completed joins that must move more records, because in `block`
         this gateway wrote to a pseudonym whose records had already been moved away."""
-        state, own = decoded(self._backend.store.state), self._submitter.wallet.principal
+        state, own = decoded(self._chain.state), self._chain.wallet.principal
         owners = {
             owner_of(each.action.record)
             for each in block.actions
@@ -274,14 +273,14 @@ class PatientRepairs:
     async def consume(self, block: FollowedBlock) -> None:
         """Moves records to their new pseudonym for each completed separation or join that `block`
         affects."""
-        in_thread, state = self._backend.in_thread, decoded(self._backend.store.state)
+        in_thread, state = self._chain.in_thread, decoded(self._chain.state)
         changes = await in_thread(lambda: {*changes_in(state, block), *self._late_joins(block)})
         for change in sorted(changes):
             entry = IDENTITY_CHANGE.get(state, change)
             if entry is None or entry.status != "completed":
                 continue
             remaining = partial(self._remaining, entry)
-            if entry.kind == "join" and entry.organization == self._submitter.member:
+            if entry.kind == "join" and entry.organization == self._chain.member:
                 remaining = partial(self._remaining_of_join, change, entry)
             elif not entry.records:
                 continue
@@ -299,7 +298,7 @@ class PatientRepairs:
         patient, other = entry.patients[:2]
         listed = set(entry.records)
         records = [each for each in self._records(patient) if each.id in listed]
-        if not records or not are_separated(decoded(self._backend.store.state), patient, other):
+        if not records or not are_separated(decoded(self._chain.state), patient, other):
             return [], {}
         self._check_not_held(patient)
         for _, each in self._changes(patient, "separation"):
@@ -324,13 +323,13 @@ class PatientRepairs:
         """Returns the records that a join still has to move, and a map from old to new record IDs
         for rewriting references, which includes the records already moved. `change` is the join's
         ID, and `entry` is its ledger entry."""
-        state, (patient, into) = decoded(self._backend.store.state), entry.patients[:2]
+        state, (patient, into) = decoded(self._chain.state), entry.patients[:2]
         link, owners = join_of(state, patient), same_person(state, patient)
         if link is None or link.change != change:
             return [], {}
         ids = dict.fromkeys(owners, into)
         records = [one for each in owners for one in self._records(each)]
-        with self._backend.store.snapshot() as snapshot:
+        with self._chain.snapshot() as snapshot:
             for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
                 ids[old] = self._moved_id(old, into)
         for each in {owner_of(record.id) for record in records}:
@@ -340,7 +339,7 @@ class PatientRepairs:
         return sorted(records, key=lambda each: (each.id in last, len(each.versions))), ids
 
     def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
-        with self._backend.store.snapshot() as state:
+        with self._chain.snapshot() as state:
             found = identity_changes(state, patient, limit=None)
         return [
             (change, entry)
@@ -349,18 +348,17 @@ class PatientRepairs:
         ]
 
     def _check_not_held(self, patient: bytes) -> None:
-        if is_held(decoded(self._backend.store.state), patient, None):
+        if is_held(decoded(self._chain.state), patient, None):
             raise Rejected("erasure.on_hold", "records")
 
     def _records(self, patient: bytes, authors: Collection[str] = ()) -> list[_Record]:
         """Returns the unerased records about `patient` that `authors` (default: this organization)
         wrote."""
-        with self._backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._chain.snapshot() as state:
             return [
                 _Record(record, queries.record_versions(state, record, entry.version))
                 for record, entry in RECORD.scan(state, patient)
-                if entry.organization in (authors or {self._submitter.member})
+                if entry.organization in (authors or {self._chain.member})
                 and not is_record_erased(state, record)
             ]
 
@@ -391,7 +389,7 @@ class PatientRepairs:
             _LOG.warning("some records were not moved because the proposer may no longer read them")
         if not readable:
             return
-        destinations = await self._backend.in_thread(
+        destinations = await self._chain.in_thread(
             lambda: {
                 it.name: self._destination(ids[it.record], it.record, it.name.category)
                 for it in opened.values()

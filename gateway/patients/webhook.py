@@ -15,8 +15,8 @@ from typing import Final
 import aiohttp
 import msgspec
 
+from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
-from gateway.core.chain import Submitter
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of
@@ -43,21 +43,19 @@ class PatientWebhook:
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}
 
-    def __init__(self, submitter: Submitter, url: str) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, url: str) -> None:
+        self._chain = chain
         self._url = url
         self.problem: str | None = None
         """The error from the last delivery attempt, or None if it succeeded."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        age_ms = self._submitter.clock.wall_ms() - block.timestamp_ms
+        age_ms = self._chain.clock.wall_ms() - block.timestamp_ms
         return age_ms < AGE_MS_MAX
 
     async def consume(self, block: FollowedBlock) -> None:
         """Notifies the webhook of `block`, retrying until that succeeds or the block is too old."""
-        patients = await self._submitter.backend.in_thread(
-            lambda: set(self._affected_patients(block))
-        )
+        patients = await self._chain.in_thread(lambda: set(self._affected_patients(block)))
         body = msgspec.json.encode(
             {"height": block.height, "patients": sorted(each.hex() for each in patients)}
         )
@@ -73,7 +71,7 @@ class PatientWebhook:
             pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
-        with self._submitter.backend.store.snapshot() as state:
+        with self._chain.snapshot() as state:
             for each in block.actions:
                 if self._is_routine(state, each.action):
                     continue
@@ -94,11 +92,11 @@ class PatientWebhook:
     def _own_principal(self, state: StateReader, principal: bytes) -> PrincipalEntry | None:
         entry = queries.principal(state, principal)
         home = None if entry is None else acting_for(decoded(state), entry.organization)
-        return entry if home == self._submitter.member else None
+        return entry if home == self._chain.member else None
 
     async def _post(self, body: bytes) -> str | None:
         """Posts `body` to the webhook. Returns None on success, or else an error message."""
-        signature = self._submitter.wallet.signing_key.sign_raw(SIGNED_PREFIX + body)
+        signature = self._chain.wallet.signing_key.sign_raw(SIGNED_PREFIX + body)
         try:
             async with aiohttp.request(
                 "POST",

@@ -13,7 +13,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
-from gateway.core.chain import NoQuorum, Submitter
+from gateway.core.chain import Chain, NoQuorum
 from ledger.actions import ACTION
 from ledger.ids import access_id
 from ledger.rules import weight_of
@@ -72,8 +72,8 @@ class _Entry:
 class AccessLogger:
     """The gateway's queue of accesses to log on the chain. Runs in the event loop."""
 
-    def __init__(self, submitter: Submitter, commit_s: float = COMMIT_S) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, commit_s: float = COMMIT_S) -> None:
+        self._chain = chain
         self._commit_s = commit_s
         self._waiting: list[_Entry] = []
         self._quota = FairBudget(WAITING_MAX)
@@ -134,7 +134,7 @@ class AccessLogger:
                 self._waiting[0].call.woken.set()
 
     def _take(self) -> list[_Entry]:
-        parameters = self._submitter.parameters()
+        parameters = self._chain.parameters()
         weight = min(parameters.transaction_weight_max // BATCH_WEIGHT_SHARE, BATCH_WEIGHT_MAX)
         size = parameters.transaction_bytes_max - _FRAME_BYTES
         batch: list[_Entry] = []
@@ -160,15 +160,15 @@ class AccessLogger:
 
     async def _commit(self, batch: Sequence[_Entry]) -> Rejected | InvalidMessage | None:
         """Commits `batch` as one transaction. Returns the error if it is rejected or invalid."""
-        submitter = self._submitter
-        builder = submitter.builder()
+        chain = self._chain
+        builder = chain.builder()
         cases = [builder.log_access(entry.claim) for entry in batch]
         try:
             if sum(entry.weight for entry in batch) <= SMALL_WEIGHT_MAX:
-                built = submitter.sign(builder)
+                built = chain.sign(builder)
             else:
-                built = await submitter.backend.in_thread(lambda: submitter.sign(builder))
-            committed = await submitter.send(built, self._commit_s)
+                built = await chain.in_thread(lambda: chain.sign(builder))
+            committed = await chain.send(built, self._commit_s)
         except (Rejected, InvalidMessage) as error:
             return error
         except (Busy, NoQuorum) as failure:
@@ -181,12 +181,10 @@ class AccessLogger:
         return None
 
     async def _block_ms(self, height: int) -> int:
-        store = self._submitter.backend.store
-        tip = store.tip()
-        assert tip is not None, "the store has no genesis block"
-        if tip.header.height == height:
-            return tip.header.timestamp_ms
-        header = await self._submitter.backend.in_thread(lambda: store.header(height))
+        tip = self._chain.tip()
+        if tip.height == height:
+            return tip.timestamp_ms
+        header = await self._chain.in_thread(lambda: self._chain.header(height))
         assert header is not None, "a committed block's header is missing"
         return header.timestamp_ms
 

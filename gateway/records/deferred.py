@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
-from gateway.core.chain import NoQuorum, Submitter
+from gateway.core.chain import Chain, NoQuorum
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from ledger.access import patient_queries
 from ledger.actions import ACTION
@@ -45,8 +45,8 @@ class LineRejectedError(Exception):
 class DeferredAccesses:
     """A background task that commits the reads that were logged locally."""
 
-    def __init__(self, submitter: Submitter, lines: LocalLog) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, lines: LocalLog) -> None:
+        self._chain = chain
         self._lines = lines
         self._problem: str | None = None
 
@@ -59,7 +59,7 @@ class DeferredAccesses:
         pause_s = POLL_S
         while True:
             try:
-                if self._submitter.backend.can_commit():
+                if self._chain.can_commit():
                     await self.commit_all(GATHER_MS)
                     self._report(None)
                 pause_s = POLL_S
@@ -85,11 +85,11 @@ class DeferredAccesses:
         left for a later batch. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or `LocalLogBroken`.
         """
         known: LocalLogEntry | None = None
-        parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
+        parameters = await self._chain.in_thread(self._chain.parameters)
         while True:
             before, known = known, await self._committed_state()
             waiting = await self._pending(known)
-            now_ms = self._submitter.next_block_ms()
+            now_ms = self._chain.next_block_ms()
             if len(waiting) < TRANSACTION_ACCESSES_MAX and all(
                 each.repeats
                 and not self._lines.problem
@@ -108,19 +108,15 @@ class DeferredAccesses:
                     raise LineRejectedError(error.code) from error
 
     async def _committed_state(self) -> LocalLogEntry:
-        submitter = self._submitter
-        return await submitter.backend.in_thread(
-            lambda: patient_queries.local_log(submitter.backend.store.state, submitter.member)
-        )
+        chain = self._chain
+        return await chain.in_thread(lambda: patient_queries.local_log(chain.state, chain.member))
 
     async def _pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        return await self._submitter.backend.in_thread(lambda: self._lines.pending(known))
+        return await self._chain.in_thread(lambda: self._lines.pending(known))
 
     async def _commit(self, part: Sequence[AccessLog]) -> None:
-        committed = await self._submitter.commit_actions(*_merged(part))
-        await self._submitter.backend.in_thread(
-            lambda: self._lines.committed(_deferred(part[-1]).head)
-        )
+        committed = await self._chain.commit_actions(*_merged(part))
+        await self._chain.in_thread(lambda: self._lines.committed(_deferred(part[-1]).head))
         _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)
 
     def _report(self, problem: str | None) -> None:

@@ -12,17 +12,18 @@ from functools import partial
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.core.chain import NoQuorum, Submitter
 from gateway.database import Database
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
-from ledger.schema.consortium import StorageDeclare
+from ledger.schema.consortium import OBJECT_STORE, StorageDeclare
 from ledger.schema.person import RecordMove
+from ledger.state import decoded
 from node.backend import Busy, CopiesRemainError
-from node.blocks.objects import declared_store, fingerprint
+from node.blocks.objects import fingerprint
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0
@@ -32,17 +33,16 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 category, or about the whole owner if both are None."""
 
 
-async def declare_object_store(submitter: Submitter) -> None:
+async def declare_object_store(chain: Chain) -> None:
     """Registers the node's object store on the chain whenever its member has none registered.
 
     The node moves attachments to the store only after that, so that a node restored from an older
     backup can learn from the chain that the store exists.
     """
-    backend = submitter.backend
-    while backend.objects_url is not None:
-        if declared_store(backend.store, submitter.member) is None:
+    while chain.objects_url is not None:
+        if OBJECT_STORE.get(decoded(chain.state), chain.member) is None:
             try:
-                await submitter.commit_actions(StorageDeclare(fingerprint(backend.objects_url)))
+                await chain.commit_actions(StorageDeclare(fingerprint(chain.objects_url)))
             except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
                 _LOG.debug("cannot declare the object store yet: %s", unavailable.code)
         await asyncio.sleep(DECLARE_POLL_S)
@@ -57,7 +57,7 @@ class Eraser(BlockConsumer):
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         database: Database,
         forget: Sequence[Forget],
         has_former_database: Callable[[], bool],
@@ -70,8 +70,7 @@ class Eraser(BlockConsumer):
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database
-        self._backend = submitter.backend
-        self._submitter = submitter
+        self._chain = chain
         self._forget = list(forget)
 
     def add_forget_hook(self, forget: Forget) -> None:
@@ -89,23 +88,24 @@ class Eraser(BlockConsumer):
             with suppress(Busy):
                 await self._indexed()
         for move in moved:
-            await self._backend.in_thread(
+            await self._chain.in_thread(
                 partial(self.forget, owner_of(move.record), None, move.record)
             )
         if moved:
-            await self._backend.in_thread(self._database.purge)
+            await self._chain.in_thread(self._database.purge)
 
     async def _entry(self, erasure: bytes) -> ErasureEntry | None:
-        store = self._backend.store
-        return await self._backend.in_thread(lambda: patient_queries.erasure(store.state, erasure))
+        return await self._chain.in_thread(
+            lambda: patient_queries.erasure(self._chain.state, erasure)
+        )
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
-        await self._backend.in_thread(
+        await self._chain.in_thread(
             partial(self.forget, owner_of(erasure), entry.category, entry.record)
         )
-        await self._backend.in_thread(self._database.purge)
+        await self._chain.in_thread(self._database.purge)
         # The attachments were marked as erased before their tombstones entered the state.
-        await self._backend.finish_erasures()
+        await self._chain.finish_erasures()
         await self._attest(erasure)
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
@@ -118,16 +118,16 @@ class Eraser(BlockConsumer):
         def is_required() -> bool:
             """Returns whether this member must confirm the erasure on the chain. Members that
             joined later need not."""
-            listed = patient_queries.attestations(self._backend.store.state, erasure)
-            return (self._submitter.member, None) in listed
+            listed = patient_queries.attestations(self._chain.state, erasure)
+            return (self._chain.member, None) in listed
 
-        if not await self._backend.in_thread(is_required):
+        if not await self._chain.in_thread(is_required):
             return
-        if await self._backend.in_thread(self._has_former_database):
+        if await self._chain.in_thread(self._has_former_database):
             raise CopiesRemainError
-        await self._backend.finish_erasures(erasure)
+        await self._chain.finish_erasures(erasure)
         try:
-            await self._submitter.commit_actions(ErasureAttest(erasure))
+            await self._chain.commit_actions(ErasureAttest(erasure))
         except Rejected as error:
             # Either it was attested before a restart, or the organization no longer stores data.
             _LOG.info("the ledger rejected an erasure attestation: %s", error.code)

@@ -24,8 +24,8 @@ from typing import Final, NamedTuple, TypeVar
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
-from gateway.core.chain import NoQuorum, Submitter
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
@@ -119,21 +119,20 @@ class AuditedReader:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         keyring: Keyring,
         local_log: LocalLog,
         *,
         grant_timeout_s: float = GRANT_TIMEOUT_S,
         commit_s: float = COMMIT_S,
     ) -> None:
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._local_log = local_log
-        self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
-        self.access_logger = AccessLogger(submitter, commit_s)
+        self._awaited_keys = AwaitedKeys(chain, keyring, grant_timeout_s)
+        self.access_logger = AccessLogger(chain, commit_s)
         self._recent = FairTable[bytes, Hashable, _Recent](RECENT_MAX)
         """Each reader's latest accesses, by their digest and by each owner or group and purpose."""
-        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+        self._contents = Contents(chain.attachments, chain.network.chain_id)
         local_log.follow(self._committed_local_log())
 
     # Access decisions. These decrypt nothing, so they are not logged.
@@ -141,9 +140,9 @@ class AuditedReader:
     @contextmanager
     def permissions_for(self, requester: Requester) -> Iterator[Permissions]:
         """Yields the requester's permissions as of the next block's timestamp. Blocking."""
-        at_ms = self._submitter.next_block_ms()
-        with self._backend.store.snapshot() as state:
-            yield Permissions(state, requester, self._submitter.member, at_ms)
+        at_ms = self._chain.next_block_ms()
+        with self._chain.snapshot() as state:
+            yield Permissions(state, requester, self._chain.member, at_ms)
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
         """Returns the access decision for `record`. Returns None for an organization's record,
@@ -351,8 +350,8 @@ class AuditedReader:
 
         plans = await self._evaluate(requester, decide)
         # The size of a record is known only once this node has its content.
-        await self._backend.obtain(ciphertexts(it.entry for it in plans if it), required=False)
-        chunk = await self._backend.in_thread(first_chunk)
+        await self._chain.obtain(ciphertexts(it.entry for it in plans if it), required=False)
+        chunk = await self._chain.in_thread(first_chunk)
         permitted = {
             it: _Permitted(plan, None, is_logged=True) for it, plan in chunk.items() if plan
         }
@@ -372,7 +371,7 @@ class AuditedReader:
         )
         if isinstance(permitted, ReadError):
             raise permitted
-        await self._backend.obtain(ciphertexts([permitted.plan.entry]))
+        await self._chain.obtain(ciphertexts([permitted.plan.entry]))
         name = name_of(record, permitted.plan.entry)
         (key,) = (await self._awaited_keys.keys([_wanted(permitted)])).values()
         if isinstance(key, ReadError):
@@ -386,8 +385,8 @@ class AuditedReader:
     async def _chunks(self, sealed: Sealed) -> AsyncIterator[bytes]:
         chunks = self._contents.chunks(sealed)
         while True:
-            with self._backend.reading([sealed.content.ciphertext]):
-                plaintext = await self._backend.in_thread(lambda: _join_chunks(chunks))
+            with self._chain.reading([sealed.content.ciphertext]):
+                plaintext = await self._chain.in_thread(lambda: _join_chunks(chunks))
             if not plaintext:
                 return
             yield plaintext
@@ -397,7 +396,7 @@ class AuditedReader:
             with self.permissions_for(requester) as permissions:
                 return query(permissions)
 
-        return await self._backend.in_thread(work)
+        return await self._chain.in_thread(work)
 
     async def _execute(
         self,
@@ -424,7 +423,7 @@ class AuditedReader:
         is_limited: bool = True,
     ) -> T:
         hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
-        await self._backend.obtain(hashes, required=False)
+        await self._chain.obtain(hashes, required=False)
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
@@ -441,12 +440,12 @@ class AuditedReader:
             keys = self._awaited_keys.at_hand(each.name for each in wanted)
             return [finish(keys)] if all(each.name in keys for each in wanted) else []
 
-        with self._backend.reading(hashes):
-            if finished := await self._backend.in_thread(finish_if_possible):
+        with self._chain.reading(hashes):
+            if finished := await self._chain.in_thread(finish_if_possible):
                 return finished[0]
         granted = await self._awaited_keys.keys(wanted)
-        with self._backend.reading(hashes):
-            return await self._backend.in_thread(lambda: finish(granted))
+        with self._chain.reading(hashes):
+            return await self._chain.in_thread(lambda: finish(granted))
 
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]
@@ -524,16 +523,16 @@ class AuditedReader:
         """Returns whether reads may go to the local log as repeated reads: the requester recently
         read records of one of `owners`, and this node is up to date. Call it before checking
         permissions, so that the check sees every revocation committed before the request."""
-        since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
+        since_ms = self._chain.clock.wall_ms() - REPEAT_MS
         found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
         # A first read needs no confirmation, because the ledger decides it.
         is_recent = any(each is not None and each.logged_ms > since_ms for each in found)
-        return is_recent and await self._backend.confirm_current()
+        return is_recent and await self._chain.confirm_current()
 
     def _remember(
         self, requester: Requester, owners: Iterable[bytes], reads: Sequence[_Permitted]
     ) -> None:
-        now_ms, reader = self._submitter.clock.wall_ms(), requester.principal
+        now_ms, reader = self._chain.clock.wall_ms(), requester.principal
         for owner in owners if reads else ():
             self._recent.put(reader, (owner, requester.purpose), _Recent(now_ms, None))
         for claim, _ in _claims(requester, [each.plan for each in reads]):
@@ -553,10 +552,10 @@ class AuditedReader:
             recent = self._recent.get(requester.principal, (_group_of(plan), requester.purpose))
             if recent is not None and recent.logged is not None:
                 groups.setdefault((recent.logged, plan.basis), []).append(plan)
-        state, at_ms = decoded(self._backend.store.state), self._submitter.next_block_ms()
-        if not (groups and self._local_log.has_room_for_repeats() and self._submitter.may_send()):
+        state, at_ms = decoded(self._chain.state), self._chain.next_block_ms()
+        if not (groups and self._local_log.has_room_for_repeats() and self._chain.may_send()):
             return {}
-        actor = Actor(requester.principal, self._submitter.member)
+        actor = Actor(requester.principal, self._chain.member)
         repeated: dict[ReadPlan, _Permitted] = {}
         for (first, _), group in groups.items():
             contents = repeatable(state, first.access, actor, _claim(requester, group), at_ms)
@@ -575,7 +574,7 @@ class AuditedReader:
         """Returns the reads in `plans` that need a new access log entry. `first` is the reader's
         earlier on-chain access. A read needs no entry if its record version is older than `first`,
         and a recent entry covers all records with its category and author."""
-        header = self._backend.store.header(first.height)
+        header = self._chain.header(first.height)
         since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]
         covered = {
@@ -589,7 +588,7 @@ class AuditedReader:
 
     def _is_recent(self, claim: AccessClaim) -> bool:
         recent = self._recent.get(claim.actor, _digest(claim))
-        return recent is not None and recent.logged_ms > self._submitter.clock.wall_ms() - REPEAT_MS
+        return recent is not None and recent.logged_ms > self._chain.clock.wall_ms() - REPEAT_MS
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
@@ -597,7 +596,7 @@ class AuditedReader:
         """Makes one attempt to log the reads in `plans`, locally if there is no quorum. Maps each
         to its outcome, but leaves out those that the ledger rejected."""
         claims = _claims(requester, plans)
-        if not self._backend.can_commit():
+        if not self._chain.can_commit():
             return await self._defer(claims)
         try:
             outcomes = await self.access_logger.log([claim for claim, _ in claims])
@@ -639,8 +638,8 @@ class AuditedReader:
                 settled |= dict.fromkeys(plans, _no_quorum())
         if not lines:
             return settled
-        error = await self._backend.in_thread(
-            lambda: self._write_lines([it for it, _ in lines], self._submitter.next_block_ms())
+        error = await self._chain.in_thread(
+            lambda: self._write_lines([it for it, _ in lines], self._chain.next_block_ms())
         )
         for _, plans in lines:
             settled |= {plan: error or _Permitted(plan, None) for plan in plans}
@@ -648,14 +647,12 @@ class AuditedReader:
 
     async def _has_keys(self, plans: Sequence[ReadPlan]) -> bool:
         names = set(map(_key_name, plans))
-        return names == set(
-            await self._backend.in_thread(lambda: self._awaited_keys.at_hand(names))
-        )
+        return names == set(await self._chain.in_thread(lambda: self._awaited_keys.at_hand(names)))
 
     def _write_lines(
         self, claims: Sequence[AccessClaim], accessed_ms: int, repeats: bytes | None = None
     ) -> Unavailable | None:
-        builder = self._submitter.builder()
+        builder = self._chain.builder()
         actions = [action_of(claim, builder.new_case(claim.patient)) for claim in claims]
         try:
             self._local_log.follow(self._committed_local_log())
@@ -670,7 +667,7 @@ class AuditedReader:
 
     def _committed_local_log(self) -> LocalLogEntry:
         """Returns how many local log lines this gateway has committed, and the last line's hash."""
-        return patient_queries.local_log(self._backend.store.state, self._submitter.member)
+        return patient_queries.local_log(self._chain.state, self._chain.member)
 
 
 def _no_quorum() -> Unavailable:

@@ -106,7 +106,7 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
     """
     if not named:
         return {}
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     # The index is read first, because an erasure moves a name from there to the erased ones.
     aliases = {("Basic", PATIENT_ALIAS + it[1]): it for it in named if it[0] == "Patient"}
     earlier, aliased = records_of(gateway, named), records_of(gateway, aliases)
@@ -136,7 +136,7 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
 def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
     """Returns whether the record `alias` still exists although its Patient has been erased. An
     import writes such a record to give an existing Patient an additional client-assigned id."""
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     owners = same_person(state, owner_of(alias))
     patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
     return (
@@ -161,7 +161,7 @@ def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
 
 
 def _is_current(gateway: Gateway, record: bytes) -> bool:
-    state = decoded(gateway.submitter.backend.store.state)
+    state = decoded(gateway.chain.state)
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
 
@@ -282,7 +282,7 @@ def parse_search(
     return parse_query(
         resource_type,
         pairs,
-        gateway.submitter.clock.wall_ms(),
+        gateway.chain.clock.wall_ms(),
         lenient=lenient,
         base=context.base,
         zone=gateway.time_zone,

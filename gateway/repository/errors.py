@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
+from gateway.core.chain import NoQuorum
 from gateway.core.errors import (
     Denied,
     Erased,
@@ -20,7 +21,6 @@ from gateway.core.errors import (
     Unknown,
     Unreadable,
 )
-from gateway.core.chain import NoQuorum
 from gateway.database import TooCostly
 from gateway.fhir.identity import consent_id
 from gateway.fhir.outcome import (

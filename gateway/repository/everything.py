@@ -100,7 +100,7 @@ async def patient_of(context: RequestContext, name: str) -> bytes:
     `Erased` if the patient was erased."""
     fhir_id = await resolved_id(context, "Patient", name)
     owner = to_owner(fhir_id)
-    if owner is None or queries.organization_of_owner(context.call.backend.store.state, owner):
+    if owner is None or queries.organization_of_owner(context.gateway.chain.state, owner):
         raise unknown()
     await context.in_thread(partial(check_not_separated, context, fhir_id))
     return owner
@@ -134,7 +134,7 @@ async def open_patient(context: RequestContext, patient: bytes, count: int) -> d
     the page size `count`, decrypts only those that are not indexed yet."""
 
     def needed(owner: bytes) -> tuple[bytes, ...] | None:
-        with context.call.backend.store.snapshot() as state:
+        with context.gateway.chain.snapshot() as state:
             is_long = len(RECORD.page(state, owner, count + 1)) > count
         return context.missing(owner) if is_long else None
 

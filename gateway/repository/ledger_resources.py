@@ -121,10 +121,10 @@ class _ResourceBuilder:
     ) -> None:
         self._state = state
         self._view = view
-        self._at_ms = context.gateway.submitter.next_block_ms()
+        self._at_ms = context.gateway.chain.next_block_ms()
         parties = Parties(state)
         self.party, self.member = parties.party, parties.member
-        self.our_member = context.gateway.submitter.member
+        self.our_member = context.gateway.chain.member
         self._reader = context.requester.principal
         self._is_service = context.is_service
         self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
@@ -305,7 +305,7 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
     expression, request = step.entry.resource_expression, step.entry.request
     if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
         raise ledger_only(step.entry.request_expression("method"))
-    submitter = context.gateway.submitter
+    chain = context.gateway.chain
     if step.resource.get("status") == "active":
         raise problem(
             403,
@@ -315,11 +315,11 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
             fix="set the status to proposed to request the patient's consent",
         )
     try:
-        pending = to_draft(step.resource, submitter.member, context.gateway.time_zone)
+        pending = to_draft(step.resource, chain.member, context.gateway.time_zone)
     except FhirProblem as error:
         raise error.inside(expression) from None
     return AccessRequest(
-        new_case_id(pending.patient, submitter.random(16)),
+        new_case_id(pending.patient, chain.random(16)),
         pending.purposes,
         pending.categories,
         pending.valid_until_ms,
@@ -329,8 +329,7 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
 
 def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
     """Returns the `proposed` Consent that represents a committed access request. Blocking."""
-    with context.call.backend.store.snapshot() as snapshot:
-        state = DecodedState(snapshot)
+    with context.gateway.chain.snapshot() as state:
         entry = ACCESS_REQUEST.get(state, request.request)
         assert entry is not None, "a committed access request is missing from the state"
         return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
@@ -341,7 +340,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     where the previous page ended, or None for the first page."""
     _check_simple(query)
     _check_audit(context, query)
-    query, tip_ms = await with_merged(context, query), context.gateway.submitter.tip_ms()
+    query, tip_ms = await with_merged(context, query), context.gateway.chain.tip().timestamp_ms
     is_provenance = query.type == "Provenance"
     candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
     candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
@@ -419,7 +418,7 @@ async def _find_others(context: RequestContext, query: Query) -> list[_Candidate
     if context.requester.is_app:
         return []
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
-        if not await context.call.backend.confirm_current():
+        if not await context.gateway.chain.confirm_current():
             context.omitted.undecided = True
             return []
     elif not await _is_confirmed(context, query.type):
@@ -603,12 +602,12 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
     if named is None:
         raise unknown()
     record, version = named
-    state = context.call.backend.store.state
+    state = context.gateway.chain.state
     entry = await context.in_thread(lambda: queries.record_version(state, record, version))
     if entry is None:
         raise unknown()
     resource_type = await _type_for(context, record)
-    receipt = await context.call.backend.receipt(entry.transaction)
+    receipt = await context.gateway.chain.receipt(entry.transaction)
     built_resource = await context.in_thread(
         lambda: _build(
             context, lambda builder: builder.provenance(record, entry, resource_type, receipt)
@@ -635,8 +634,8 @@ async def _type_for(context: RequestContext, record: bytes) -> str:
 
 
 def _build(context: RequestContext, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
-    with context.call.backend.store.snapshot() as snapshot:
-        return work(_ResourceBuilder(context, DecodedState(snapshot)))
+    with context.gateway.chain.snapshot() as state:
+        return work(_ResourceBuilder(context, state))
 
 
 async def _find_provenance(context: RequestContext, query: Query) -> list[_Candidate]:
@@ -710,7 +709,7 @@ async def provenance_of(context: RequestContext, query: Query, page: Page) -> li
 
 
 async def _provenance_with_receipt(context: RequestContext, opened: Opened) -> Resource:
-    receipt = await context.call.backend.receipt(opened.entry.transaction)
+    receipt = await context.gateway.chain.receipt(opened.entry.transaction)
 
     def make(builder: _ResourceBuilder) -> Resource:
         resource_type = str(resource_of(opened)["resourceType"])

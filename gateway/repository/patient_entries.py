@@ -69,8 +69,8 @@ class PatientEntries:
             each.request and (each.request.if_none_exist or each.request.query) for each in entries
         )
         self._gateway = gateway = context.gateway
-        self._state = decoded(gateway.submitter.backend.store.state)
-        self._at_ms = gateway.submitter.next_block_ms()
+        self._state = decoded(gateway.chain.state)
+        self._at_ms = gateway.chain.next_block_ms()
         self._people = {
             each.index: found
             for each in entries

@@ -98,7 +98,7 @@ class StoredRecords:
         return (
             entry is not None
             and not entry.retracted
-            and entry.organization == self.gateway.submitter.member
+            and entry.organization == self.gateway.chain.member
             and owner_of(part) in same_person(self.state, owner_of(record))
         )
 
@@ -109,9 +109,7 @@ class Moves:
 
     def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
         self._context, self._written = context, written
-        self._stored = StoredRecords(
-            context.gateway, decoded(context.gateway.submitter.backend.store.state)
-        )
+        self._stored = StoredRecords(context.gateway, decoded(context.gateway.chain.state))
         self.moving: list[tuple[Destination, Opened]] = []
 
     async def prepare(self) -> None:

@@ -90,15 +90,15 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
     Patient's links to merged patients. Does blocking I/O."""
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
-        chain = decoded(gateway.submitter.backend.store.state)
-        return with_links(resource, links_of(chain, owner_of(opened.record)))
+        ledger = decoded(gateway.chain.state)
+        return with_links(resource, links_of(ledger, owner_of(opened.record)))
     if resource["resourceType"] != "CarePlan":
         return resource
     if (found := _proposal(gateway, opened, resource)) is None:
         # An author with custom software could have sealed a forged response into the plan.
         return without_ledger_extensions(resource)
     plan, entry = found
-    parties = Parties(gateway.submitter.backend.store.state)
+    parties = Parties(gateway.chain.state)
     by = None if entry.answered_by is None else parties.party(entry.answered_by)
     return with_answer(resource, plan, entry, by)
 
@@ -110,7 +110,7 @@ def _proposal(
     its decrypted record, and `resource` that record's parsed content. If the CarePlan was proposed
     more than once, the proposal with the patient's latest response is returned."""
     patient, proposals = owner_of(opened.record), []
-    with gateway.submitter.backend.store.snapshot() as state:
+    with gateway.chain.snapshot() as state:
         if not CARE_PLAN.page(state, patient, 1):
             return None
         named, carried = document_reference(gateway, opened), citations(resource)
@@ -150,7 +150,7 @@ def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
     or None if the record's key is unavailable."""
     if (key := gateway.keyring.search(opened.name)) is None:
         return None
-    chain_id = gateway.submitter.network.chain_id
+    chain_id = gateway.chain.network.chain_id
     content_id = content_id_of(key, chain_id, opened.record, opened.entry.version)
     return reference_of(opened.header, content_id, key)
 

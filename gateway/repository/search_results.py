@@ -127,7 +127,7 @@ def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) ->
 def check_not_separated(context: RequestContext, patient_id: str) -> None:
     """Raises `Erased` if a separation has moved the Patient with this id. The id still starts with
     the old pseudonym, so a search by it would find another person's records. Blocking."""
-    record, state = to_record(patient_id), decoded(context.call.backend.store.state)
+    record, state = to_record(patient_id), decoded(context.gateway.chain.state)
     if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
         return
     # The tombstone of a moved record has its new id, and that of an erased one has a case id.
@@ -328,7 +328,7 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
 
 
 def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
-    view = view.written_by(context.gateway.submitter.owner)
+    view = view.written_by(context.gateway.chain.owner)
     found = view.find(query).matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]

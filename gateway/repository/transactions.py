@@ -182,7 +182,7 @@ class TransactionWriter:
         if (change.step.type, change.step.action) != ("CarePlan", "update"):
             return change
         gateway, context = self._gateway, self._exchange
-        state = context.gateway.submitter.backend.store.state
+        state = context.gateway.chain.state
         if not await context.in_thread(lambda: CARE_PLAN.page(state, owner_of(change.record), 1)):
             return change
         (stored,) = await gateway.reader.open(context.requester, [change.record])
@@ -229,8 +229,7 @@ class TransactionWriter:
             for each in self._entries:
                 self._patients.check_references(each, found)
         planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
-        with self._gateway.submitter.backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._gateway.chain.snapshot() as state:
             self._check_external_references(state, planned)
             composed = self._changes(StoredRecords(self._gateway, state, earlier), planned.steps)
         self._check_deletions(composed[1])
@@ -242,7 +241,7 @@ class TransactionWriter:
         chosen = self._owner(entry, owner)
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
-            state = decoded(self._gateway.submitter.backend.store.state)
+            state = decoded(self._gateway.chain.state)
             for each in same_person(state, chosen):  # The patient may have been merged since.
                 record = new if each == chosen else self._new_record(entry, each)
                 if queries.record(state, record) is not None:
@@ -266,7 +265,7 @@ class TransactionWriter:
                 # `_check_external_references` verifies that the patient exists.
                 return owner.patient
             case OwnOrganization():
-                return self._gateway.submitter.owner
+                return self._gateway.chain.owner
 
     def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
         updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
@@ -291,7 +290,7 @@ class TransactionWriter:
         with self._gateway.record_index.view(self._exchange.requester) as view:
             for each in deletions:
                 fhir_id = record_id(each.record)
-                stored = view.referrers(fhir_id, self._gateway.submitter.owner, len(changed) + 1)
+                stored = view.referrers(fhir_id, self._gateway.chain.owner, len(changed) + 1)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
@@ -413,7 +412,7 @@ class TransactionWriter:
                 fix = "create the resource with POST, or choose a different id"
                 raise problem(405, "fhir.update_as_create", text, url, fix=fix)
             raise unknown(url)
-        if entry.organization != self._gateway.submitter.member:
+        if entry.organization != self._gateway.chain.member:
             text = "only the organization that wrote this resource may change it"
             raise problem(403, "record.not_author", text, url)
         # The ledger decides too, but the remaining checks would reveal the type and content first.
@@ -438,9 +437,7 @@ class TransactionWriter:
         if owner is None or step.type != "Patient":
             return to_record(step.id or "")
         with self._gateway.record_index.view(self._exchange.requester) as view:
-            found = view.written_by(self._gateway.submitter.owner).everything(
-                owner, None, ("Patient",)
-            )
+            found = view.written_by(self._gateway.chain.owner).everything(owner, None, ("Patient",))
         return found[0] if found else None
 
     async def _commit(
@@ -472,7 +469,7 @@ class TransactionWriter:
             if mark is not None:
                 draft.builder.add(mark)
 
-        limits = gateway.submitter.parameters()
+        limits = gateway.chain.parameters()
         room = min(limits.actions_max, limits.attachments_max) // 4
         is_small = not moves.moving and len(changes) + len(drafts) <= room
         async with gateway.record_index.being_written([each.record for each in changes]):
@@ -519,8 +516,7 @@ class TransactionWriter:
 
     def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
         written = [each for each in changes if each.step.action != "delete"]
-        with self._gateway.submitter.backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._gateway.chain.snapshot() as state:
             targets = {each.record: target_of(state, each.record) for each in written}
         item: list[IndexItem] = []
         for each in written:
@@ -598,7 +594,7 @@ def _add(draft: Draft, change: _Change) -> None:
 
 
 def _time_of(context: Caller, height: int) -> int:
-    block = context.gateway.submitter.backend.store.block(height)
+    block = context.gateway.chain.block(height)
     assert block is not None, "a committed block is missing from the store"
     return block.header.timestamp_ms
 
@@ -625,11 +621,11 @@ async def unchanged_records(
     is authorized and logged as a read. Records that the caller may not read count as changed. If
     the caller's token has no read scope, so do records that someone else wrote last.
     """
-    backend = context.gateway.submitter.backend
-    contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
+    chain = context.gateway.chain
+    contents = Contents(chain.attachments, context.gateway.chain.network.chain_id)
 
     def of_equal_size() -> list[bytes]:
-        with backend.store.snapshot() as state:
+        with chain.snapshot() as state:
             return [
                 record
                 for record, (resource_type, content) in updates.items()

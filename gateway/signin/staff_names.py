@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.crypto.category import Recipient
+from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.operator_file import OperatorFile, by_principal
-from gateway.core.chain import Submitter
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.key_grants import may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
@@ -28,7 +28,7 @@ from ledger.identity.proxies import is_active
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
-from ledger.state import DecodedState, decoded
+from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_NAMESPACE: Final = "staff names"
@@ -100,28 +100,28 @@ class ReaderIntroducer:
     name = "introduce"
     kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog}
 
-    def __init__(self, submitter: Submitter, staff: StaffNames) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, staff: StaffNames) -> None:
+        self._chain = chain
         self._staff = staff
 
     def wants(self, block: FollowedBlock) -> bool:
         if any(type(each.action) in KEY_CHANGES for each in block.actions):
             return True
-        state, member = self._submitter.backend.store.state, self._submitter.member
+        state, member = self._chain.state, self._chain.member
         return may_have_access(state, block, lambda entry: entry.organization == member)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Sends each patient the encrypted names of this organization's staff who read their
         records in `block`."""
-        due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
+        due = await self._chain.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
             if not await self._introduce(part):
                 await asyncio.gather(*(self._introduce([each]) for each in part))
 
     def _find_pending(self, block: FollowedBlock) -> list[_Introduction]:
-        with self._submitter.backend.store.snapshot() as snapshot:
-            return list(self._pending(decoded(snapshot), block))
+        with self._chain.snapshot() as state:
+            return list(self._pending(state, block))
 
     def _pending(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
         seen: set[tuple[bytes, bytes]] = set()
@@ -129,7 +129,7 @@ class ReaderIntroducer:
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
             assert entry is not None, "a committed access is missing from the state"
-            if entry.organization != self._submitter.member or (patient, actor) in seen:
+            if entry.organization != self._chain.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))
             known = patient_queries.reader(state, patient, actor)
@@ -143,7 +143,7 @@ class ReaderIntroducer:
 
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
         """Returns the patient and the patient's active proxies as key recipients."""
-        at_ms = self._submitter.next_block_ms()
+        at_ms = self._chain.next_block_ms()
         appointments = APPOINTMENT.page(state, patient, APPOINTMENTS_SCAN_MAX)
         proxies = [proxy for proxy, entry in appointments if is_active(entry, at_ms)]
         people = [patient, *proxies[:PROXIES_MAX]]
@@ -155,16 +155,16 @@ class ReaderIntroducer:
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
         """Commits the staff names in `due` to the chain, each sealed to the patient whose records
         that person read. Returns False if the ledger rejected the transaction."""
-        builder = self._submitter.builder()
+        builder = self._chain.builder()
 
         def seal() -> None:
             for each in due:
                 note = builder.note(each.name, owner_of(each.access), each.readers)
                 builder.add(ReaderIntroduce(each.access, note))
 
-        await self._submitter.backend.in_thread(seal)
+        await self._chain.in_thread(seal)
         try:
-            await self._submitter.commit(builder)
+            await self._chain.commit(builder)
         except Rejected as error:
             # The patient's records were erased in the meantime.
             _LOG.info("the ledger rejected a reader's name: %s", error.code)

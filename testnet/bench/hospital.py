@@ -16,7 +16,7 @@ from typing import Final, cast
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey, Suite
 from client.fhir_json import Number, Value
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.database.engines import open_database
 from gateway.index.record_index import IndexItem, RecordIndex
 from gateway.keys.keyring import Keyring
@@ -26,6 +26,7 @@ from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
 from ledger.schema.identity import PARAMETERS, PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.schema.record import RECORD, RecordContent, RecordEntry
+from ledger.state import DecodedState
 
 PATIENT_RESOURCES: Final = 68
 READER: Final = Requester(b"r" * 16, "TREAT")
@@ -122,21 +123,18 @@ class Hospital:
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters())
         self._state = _State(self._staff)
-        store = SimpleNamespace(
-            snapshot=lambda: nullcontext(self._state),
-            tip=lambda: SimpleNamespace(header=SimpleNamespace(height=0)),
-        )
         without_chain = SimpleNamespace(
             member=_OURS,
             owner=organization_owner(_OURS),
             network=SimpleNamespace(chain_id="bench"),
-            backend=SimpleNamespace(store=store, attachments=None),
-            tip_ms=lambda: NOW_MS,
+            attachments=None,
+            snapshot=lambda: nullcontext(DecodedState(self._state)),
+            tip=lambda: SimpleNamespace(height=0, timestamp_ms=NOW_MS),
             next_block_ms=lambda: NOW_MS,
         )
-        submitter = cast("Submitter", without_chain)
-        self._vault = Vault(open_database(folder, b"k" * 32), submitter.owner)
-        self.record_index = RecordIndex(submitter, self._vault, Keyring(submitter, self._vault))
+        chain = cast("Chain", without_chain)
+        self._vault = Vault(open_database(folder, b"k" * 32), chain.owner)
+        self.record_index = RecordIndex(chain, self._vault, Keyring(chain, self._vault))
 
     def admit(self, numbers: range) -> None:
         """Generates and indexes the records of the synthetic patients with these `numbers`."""

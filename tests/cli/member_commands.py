@@ -24,7 +24,7 @@ from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
@@ -150,18 +150,18 @@ def settings(path: Path, address: str) -> Iterator[None]:
 
 def open_gateway(node: CommandNode, service: Wallet, path: Path, clock: Clock) -> Gateway:
     """Opens the node's gateway, which saves the wallets of new patients with all others."""
-    submitter = Submitter(node, service, random_bytes, GatewayClock(clock))
+    chain = Chain(node, service, random_bytes, GatewayClock(clock))
     folder = path / "gateway"
     folder.mkdir()
-    vault = Vault(new_database("sqlite", folder), submitter.owner)
+    vault = Vault(new_database("sqlite", folder), chain.owner)
     return Gateway(
-        submitter,
+        chain,
         vault,
         LocalLog(folder, vault.derive(b"local log")),
         DemoWallets(path / "wallets", b"secret", random_bytes),
         folder,
         GatewaySettings(patient_systems=PATIENT_SYSTEMS),
-        update_service_wallet=lambda change: change(submitter.wallet),
+        update_service_wallet=lambda change: change(chain.wallet),
     )
 
 

@@ -122,15 +122,15 @@ class Scenario:
         self.sites = {A: harness.a, B: harness.b, WHOLESALER: await enter(third)}
         self.site = self.sites[self.role.member]
         liz, self.liz = await harness.liz()
-        submitter, keyless = harness.a.gateway.submitter, hospitals.random(16)
+        chain, keyless = harness.a.gateway.chain, hospitals.random(16)
         newcomer = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
         self.patients = (liz, keyless, newcomer.principal)
         self.me = new_wallet(self.role.kind, self.role.member, hospitals.random, suite=Suite.X25519)
         as_patient = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
-        builder = submitter.builder()
-        builder.register_patient(card(as_patient), as_patient.signing_key, submitter.recipient)
-        key = builder.register_without_keys(keyless, submitter.recipient)
-        other = builder.register_without_keys(newcomer.principal, submitter.recipient)
+        builder = chain.builder()
+        builder.register_patient(card(as_patient), as_patient.signing_key, chain.recipient)
+        key = builder.register_without_keys(keyless, chain.recipient)
+        other = builder.register_without_keys(newcomer.principal, chain.recipient)
         await harness.finish(builder)
         harness.a.gateway.vault.store_write_keys(key, other)
         await self._give_first_keys(newcomer)
@@ -216,7 +216,7 @@ class Scenario:
         await self._renew_lease()
         for site in self.sites.values():
             site.tokens.clear()
-        await complete_due_changes(self.harness.a.gateway.submitter)
+        await complete_due_changes(self.harness.a.gateway.chain)
 
     # The insider.
 

@@ -46,23 +46,21 @@ class Consumers:
     follower: Follower = field(init=False)
 
     def __post_init__(self) -> None:
-        submitter, vault, keyring = (
-            self.hospital.submitter,
+        chain, vault, keyring = (
+            self.hospital.chain,
             self.hospital.vault,
             self.hospital.keyring,
         )
         self.failures = failures_of(self.hospital)
-        self.key_granter = KeyGranter(submitter, keyring)
-        self.key_rotator = KeyRotator(submitter, vault, keyring)
+        self.key_granter = KeyGranter(chain, keyring)
+        self.key_rotator = KeyRotator(chain, vault, keyring)
         self.eraser = Eraser(
-            submitter, vault.database, [vault.forget], lambda: False, lambda: asyncio.sleep(0)
+            chain, vault.database, [vault.forget], lambda: False, lambda: asyncio.sleep(0)
         )
-        wallets = DemoWallets(
-            self.hospital.directory.parent / "patients", b"secret", submitter.random
-        )
-        no_index = IndexStatus(submitter.backend, vault.database, int, FIRST_LIVE, asyncio.Event())
-        fence = Fence(submitter, no_index)
-        self.writer = RecordWriter(submitter, vault, keyring, self.key_rotator, fence, wallets)
+        wallets = DemoWallets(self.hospital.directory.parent / "patients", b"secret", chain.random)
+        no_index = IndexStatus(chain, vault.database, int, FIRST_LIVE, asyncio.Event())
+        fence = Fence(chain, no_index)
+        self.writer = RecordWriter(chain, vault, keyring, self.key_rotator, fence, wallets)
 
     @asynccontextmanager
     async def following(self, *consumers: BlockConsumer) -> AsyncIterator[Follower]:
@@ -73,7 +71,7 @@ class Consumers:
             self.key_rotator.expiry,
             self.eraser,
         )
-        self.follower = Follower(self.harness.solo, self.hospital.vault, chosen, self.failures)
+        self.follower = Follower(self.hospital.chain, self.hospital.vault, chosen, self.failures)
         task = asyncio.create_task(self.follower.run())
         try:
             yield self.follower
@@ -89,7 +87,7 @@ class Consumers:
 
 def failures_of(hospital: Hospital) -> Failures:
     """Returns the failure table of the hospital's gateway."""
-    return Failures(hospital.vault.database, hospital.submitter.backend)
+    return Failures(hospital.vault.database, hospital.chain)
 
 
 async def log(
@@ -104,7 +102,7 @@ async def log(
     signer: Wallet | None = None,
 ) -> bytes:
     """Commits an access by `hospital` to `records` or to the category of `key`. Returns its ID."""
-    builder = harness.builder(signer or hospital.submitter.wallet)
+    builder = harness.builder(signer or hospital.chain.wallet)
     access = builder.log_access(
         AccessClaim(
             harness.anna.principal,
@@ -131,7 +129,7 @@ def granted_keys(
     harness: Harness, reader: bytes | None = None
 ) -> list[tuple[CategoryName, bytes | None]]:
     """Returns each of Anna's keys granted to `reader` (default: hospital B), with its access."""
-    to = harness.b.submitter.owner if reader is None else reader
+    to = harness.b.chain.owner if reader is None else reader
     found = patient_queries.key_grants_of(harness.solo.store.state, harness.anna.principal, 1_000)
     return [
         (
@@ -200,7 +198,7 @@ class Listener:
 async def following(
     harness: Harness, *listeners: Listener, lag_s: float = 0.0
 ) -> AsyncIterator[Follower]:
-    follower = Follower(harness.solo, harness.a.vault, listeners, failures_of(harness.a), lag_s)
+    follower = Follower(harness.a.chain, harness.a.vault, listeners, failures_of(harness.a), lag_s)
     task = asyncio.create_task(follower.run())
     try:
         yield follower
@@ -241,14 +239,14 @@ def on_disk(path: Path) -> bytes:
 async def running(harness: Harness) -> AsyncIterator[Gateway]:
     """Runs hospital A's whole gateway and fails if it stops on its own."""
     hospital = harness.a
-    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.submitter.random)
+    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.chain.random)
     gateway = Gateway(
-        hospital.submitter,
+        hospital.chain,
         hospital.vault,
         hospital.local_log,
         wallets,
         hospital.directory,
-        update_service_wallet=lambda change: change(hospital.submitter.wallet),
+        update_service_wallet=lambda change: change(hospital.chain.wallet),
     )
     task = asyncio.create_task(gateway.run())
     await asyncio.sleep(0)

@@ -22,7 +22,7 @@ from client.builder import BuiltTransaction, Network, Provision, TransactionBuil
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.local_log import LocalLog
@@ -155,7 +155,7 @@ class Hospital:
     """The components of one hospital's gateway."""
 
     directory: Path
-    submitter: Submitter
+    chain: Chain
     vault: Vault
     keyring: Keyring
     local_log: LocalLog
@@ -189,19 +189,17 @@ class Harness:
     ) -> Hospital:
         """Opens the gateway of `member`, reusing the files of any previous run."""
         staff = self.hospitals.staff[member]
-        submitter = Submitter(
-            self.solo, staff["service"], self.hospitals.random, WallClock(self.clock)
-        )
+        chain = Chain(self.solo, staff["service"], self.hospitals.random, WallClock(self.clock))
         folder = self.path / member / "gateway"
         folder.mkdir(parents=True, exist_ok=True)
-        vault = Vault(new_database(self.engine, folder), submitter.owner)
+        vault = Vault(new_database(self.engine, folder), chain.owner)
         self.vaults.append(vault)
-        keyring = Keyring(submitter, vault)
+        keyring = Keyring(chain, vault)
         log = RecordingLog(folder, vault.derive(b"local log"))
         reader = AuditedReader(
-            submitter, keyring, log, grant_timeout_s=grant_timeout_s, commit_s=commit_s
+            chain, keyring, log, grant_timeout_s=grant_timeout_s, commit_s=commit_s
         )
-        return Hospital(folder, submitter, vault, keyring, log, reader, staff["clinician"])
+        return Hospital(folder, chain, vault, keyring, log, reader, staff["clinician"])
 
     def close(self) -> None:
         for vault in self.vaults:
@@ -234,9 +232,9 @@ class Harness:
     async def register(self, *contents: bytes, keep: bool = True) -> list[bytes]:
         """Registers Anna at hospital A with a record for each of `contents`, and returns their IDs.
         A's vault stores the key only if `keep` is true."""
-        builder = self.a.submitter.builder()
+        builder = self.a.chain.builder()
         key = builder.register_patient(
-            card(self.anna), self.anna.signing_key, self.a.submitter.recipient
+            card(self.anna), self.anna.signing_key, self.a.chain.recipient
         )
         records = [builder.put(content, key) for content in contents]
         assert (await self.finish(builder)).ok
@@ -248,7 +246,7 @@ class Harness:
     async def put(
         self, content: bytes, key: CategoryKey | None = None, hospital: Hospital | None = None
     ) -> bytes:
-        builder = (hospital or self.a).submitter.builder()
+        builder = (hospital or self.a).chain.builder()
         record = builder.put(content, key or self._general())
         assert (await self.finish(builder)).ok
         return record
@@ -258,8 +256,8 @@ class Harness:
     ) -> CategoryKey:
         """Opens another category for Anna and stores its key in the hospital's vault."""
         hospital = hospital or self.a
-        builder = hospital.submitter.builder()
-        readers = (recipient(self.anna), hospital.submitter.recipient)
+        builder = hospital.chain.builder()
+        readers = (recipient(self.anna), hospital.chain.recipient)
         key = builder.open_category(self.anna.principal, readers, category)
         assert (await self.finish(builder)).ok
         hospital.vault.store_write_keys(key)
@@ -269,10 +267,8 @@ class Harness:
         return await self.open_category(emergency_summary(self.anna.principal))
 
     async def rotate(self, key: CategoryKey, *more: Recipient) -> CategoryKey:
-        builder = self.a.submitter.builder()
-        fresh = builder.rotate_category(
-            key, (recipient(self.anna), self.a.submitter.recipient, *more)
-        )
+        builder = self.a.chain.builder()
+        fresh = builder.rotate_category(key, (recipient(self.anna), self.a.chain.recipient, *more))
         assert (await self.finish(builder)).ok
         return fresh
 
@@ -290,7 +286,7 @@ class Harness:
         provision = Provision(
             effect, categories=categories, data_period=data_period, valid_until_ms=until_ms
         )
-        to = self.b.submitter
+        to = self.b.chain
         consent = builder.grant_consent(
             self.anna.principal, to.owner, provision, standing, to.recipient
         )
@@ -330,8 +326,8 @@ class Harness:
 
     async def grant_key(self, access: bytes, key: CategoryKey) -> None:
         """Grants `key` to hospital B in response to `access`."""
-        builder = self.a.submitter.builder()
-        builder.grant_key(access, key, self.b.submitter.recipient)
+        builder = self.a.chain.builder()
+        builder.grant_key(access, key, self.b.chain.recipient)
         assert (await self.finish(builder)).ok
 
     @asynccontextmanager

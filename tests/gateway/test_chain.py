@@ -1,4 +1,4 @@
-"""Tests that the submitter commits a transaction or reports why it could not."""
+"""Tests that the chain commits a transaction or reports why it could not."""
 
 import asyncio
 from hashlib import sha256
@@ -16,21 +16,21 @@ from tests.support.waiting import async_until
 async def test_commit_returns_the_position_in_the_chain(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(b"content", harness.general)
     height = harness.height()
-    committed = await harness.a.submitter.commit(builder)
+    committed = await harness.a.chain.commit(builder)
     assert (committed.height, committed.index, committed.result.ok) == (height + 1, 0, True)
 
 
 async def test_resending_a_transaction_is_idempotent(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(b"content", harness.general)
-    built = harness.a.submitter.sign(builder)
-    first = await harness.a.submitter.send(built)
-    assert await harness.a.submitter.send(built) == first
+    built = harness.a.chain.sign(builder)
+    first = await harness.a.chain.send(built)
+    assert await harness.a.chain.send(built) == first
 
 
 async def test_validity_starts_at_the_next_block_time(
@@ -38,33 +38,33 @@ async def test_validity_starts_at_the_next_block_time(
 ) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(b"content", harness.general)
     harness.clock.now_s -= DAY_MS / 1_000  # The local clock is behind the chain's.
-    assert harness.a.submitter.next_block_ms() > harness.clock.now_ms
-    built = harness.a.submitter.sign(builder)
+    assert harness.a.chain.next_block_ms() > harness.clock.now_ms
+    built = harness.a.chain.sign(builder)
     tip = harness.solo.store.tip()
     assert tip is not None
-    limit = harness.a.submitter.next_block_ms() + VALIDITY_MS
+    limit = harness.a.chain.next_block_ms() + VALIDITY_MS
     assert limit == tip.header.timestamp_ms + 1 + VALIDITY_MS
-    assert (await harness.a.submitter.send(built)).result.ok
+    assert (await harness.a.chain.send(built)).result.ok
 
 
 @pytest.mark.threads
 async def test_ledger_rejection_on_admission_or_in_the_block_is_raised(harness: Harness) -> None:
     (record,) = await harness.register(b"content")
-    builder = harness.b.submitter.builder()
+    builder = harness.b.chain.builder()
     builder.retract(record, 2)
     with pytest.raises(Rejected) as refused:
-        await harness.b.submitter.commit(builder)
+        await harness.b.chain.commit(builder)
     assert refused.value.code == "record.not_author"
     # Both pass admission, but only one can succeed in the block.
     harness.solo.autocommit = False
     sending = []
     for _ in range(2):
-        builder = harness.a.submitter.builder()
+        builder = harness.a.chain.builder()
         builder.retract(record, 2)
-        sending.append(asyncio.create_task(harness.a.submitter.commit(builder)))
+        sending.append(asyncio.create_task(harness.a.chain.commit(builder)))
     await async_until(lambda: len(harness.solo._pool) == 2)
     harness.solo.commit()
     outcomes = await asyncio.gather(*sending, return_exceptions=True)
@@ -75,10 +75,10 @@ async def test_ledger_rejection_on_admission_or_in_the_block_is_raised(harness: 
 async def test_large_attachments_are_uploaded_first(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     record = builder.put(bytes(300_000), harness.general)
-    built = harness.a.submitter.sign(builder)
-    await harness.a.submitter.send(built)
+    built = harness.a.chain.sign(builder)
+    await harness.a.chain.send(built)
     assert [size for _, size in harness.solo.offers] == [len(built.attachments[0])]
     (opened,) = await harness.a.reader.open(harness.a.requester(), [record])
     assert len(opened.content) == 300_000
@@ -87,34 +87,34 @@ async def test_large_attachments_are_uploaded_first(harness: Harness) -> None:
 async def test_rejects_attachments_over_quota_or_erased(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(bytes(800_000), harness.general)
     builder.put(bytes(600_000), harness.general)
     with pytest.raises(Busy) as full:
-        await harness.a.submitter.commit(builder)
+        await harness.a.chain.commit(builder)
     assert full.value.code == "attachment.quota"
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(bytes(300_000), harness.general)
-    built = harness.a.submitter.sign(builder)
+    built = harness.a.chain.sign(builder)
     harness.solo.attachments.erase([sha256(each).digest() for each in built.attachments])
     with pytest.raises(InvalidMessage) as erased:
-        await harness.a.submitter.send(built)
+        await harness.a.chain.send(built)
     assert erased.value.code == "attachment.erased"
 
 
 async def test_without_a_quorum_nothing_is_sent(harness: Harness) -> None:
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(b"content", harness.general)
     harness.solo.is_ready = False
     with pytest.raises(NoQuorum) as stalled:
-        await harness.a.submitter.commit(builder)
+        await harness.a.chain.commit(builder)
     assert not stalled.value.submitted
     assert not harness.solo._pool
     harness.solo.is_ready, harness.solo.autocommit = True, False
     with pytest.raises(NoQuorum) as late:
-        await harness.a.submitter.commit(builder, timeout_s=0.01)
+        await harness.a.chain.commit(builder, timeout_s=0.01)
     assert late.value.submitted
     assert len(harness.solo._pool) == 1
 
@@ -124,12 +124,12 @@ async def test_distinguishes_an_invalid_transaction_from_a_busy_node(harness: Ha
     builder = harness.builder(unregistered)
     builder.enroll(card(new_wallet("clinician", "hospital-a", harness.hospitals.random)))
     with pytest.raises(InvalidMessage) as unknown:
-        await harness.a.submitter.commit(builder)
+        await harness.a.chain.commit(builder)
     assert unknown.value.code == "transaction.unknown_sender"
     await harness.register()
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.put(b"content", harness.general)
     harness.solo.busy = Busy("mempool.full", "the mempool is full")
     with pytest.raises(Busy):
-        await harness.a.submitter.commit(builder)
+        await harness.a.chain.commit(builder)

@@ -127,9 +127,9 @@ async def test_unusable_key_affects_only_its_owner(
     monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
     await harness.register(TEXT)
     anna = harness.anna
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     bert = new_wallet("patient", None, harness.hospitals.random)
-    key = builder.register_patient(card(bert), bert.signing_key, harness.a.submitter.recipient)
+    key = builder.register_patient(card(bert), bert.signing_key, harness.a.chain.recipient)
     assert (await harness.finish(builder)).ok
     assert harness.general is not None
     names = {anna.principal: harness.general.name, bert.principal: key.name}

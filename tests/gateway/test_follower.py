@@ -8,8 +8,8 @@ import pytest
 
 from chain.genesis import Parameters
 from gateway.core import follower as module
-from gateway.core.follower import FollowedBlock, Follower
 from gateway.core.chain import NoQuorum
+from gateway.core.follower import FollowedBlock, Follower
 from ledger.actions import ACTION, kind_of
 from ledger.prepare import prepare
 from ledger.schema.consent import AccessLog, ConsentGrant, ConsentRevoke
@@ -36,11 +36,11 @@ async def test_consumers_get_only_successful_actions_of_subscribed_types(
 ) -> None:
     (record,) = await harness.register(TEXT)
     consent = await harness.grant()
-    builder = harness.builder(harness.b.submitter.wallet)
+    builder = harness.builder(harness.b.chain.wallet)
     builder.add(ConsentRevoke(consent))
     built = harness.sign(builder)
     rejected = Entry(
-        prepare(built.raw, Parameters()), harness.b.submitter.wallet.signing_key.public, 0.0, "test"
+        prepare(built.raw, Parameters()), harness.b.chain.wallet.signing_key.public, 0.0, "test"
     )
     harness.solo._pool[rejected.id] = rejected
     harness.solo.commit()
@@ -56,7 +56,7 @@ async def test_consumers_get_only_successful_actions_of_subscribed_types(
     header = harness.solo.store.header(accesses.seen[0].height)
     assert header is not None
     assert accesses.seen[0].timestamp_ms == header.timestamp_ms
-    assert accesses.seen[0].actions[0].sender == harness.b.submitter.wallet.principal
+    assert accesses.seen[0].actions[0].sender == harness.b.chain.wallet.principal
 
 
 async def test_cursor_is_saved_on_shutdown_and_no_block_repeats(
@@ -91,7 +91,7 @@ async def test_nothing_is_delivered_until_the_node_has_caught_up(harness: Harnes
     await harness.grant()
     listener = Listener()
     harness.solo.is_ready = False
-    can_commit = harness.solo.can_commit = Mock(wraps=harness.solo.can_commit)  # type: ignore[method-assign]
+    can_commit = harness.a.chain.can_commit = Mock(wraps=harness.solo.can_commit)
     async with following(harness, listener) as follower:
         await async_until(lambda: can_commit.call_count > 4)
         assert follower.heights() == {"listener": 0}
@@ -133,7 +133,7 @@ async def test_machine_fault_stops_the_follower_without_advancing_the_cursor(
     await harness.grant()
     listener = Listener(errors=[OSError("disk")])
     with pytest.raises(BaseExceptionGroup):
-        await Follower(harness.solo, harness.a.vault, [listener], failures_of(harness.a)).run()
+        await Follower(harness.a.chain, harness.a.vault, [listener], failures_of(harness.a)).run()
     assert harness.a.vault.cursor("listener") < harness.height()
 
 
@@ -201,7 +201,7 @@ async def test_queued_blocks_are_batched_and_split_on_failure(
         await harness.grant()
         heights.append(harness.height())
     listener = BatchListener(errors=list(errors))
-    follower = Follower(harness.solo, harness.a.vault, [listener], failures_of(harness.a))
+    follower = Follower(harness.a.chain, harness.a.vault, [listener], failures_of(harness.a))
     (state,) = follower._states
     for height in heights:
         state.queue.put_nowait(follower._blocks.read(height))

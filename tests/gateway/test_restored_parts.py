@@ -19,7 +19,7 @@ from chain.transport import transport_certificate
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.database import DatabaseProblem
 from gateway.gateway import Gateway
 from gateway.keys.vault import Vault
@@ -156,13 +156,13 @@ class Pair:
             self.backend = await stack.enter_async_context(self.started(path, A, board))
             self.peer = await stack.enter_async_context(self.started(path, B, board))
             wallet = self.hospitals.staff[A]["service"]
-            submitter = Submitter(self.backend, wallet, random_bytes, SystemClock())
+            chain = Chain(self.backend, wallet, random_bytes, SystemClock())
             folder.mkdir(exist_ok=True)
             detach(self.engine, folder)
-            vault = Vault(new_database(self.engine, folder), submitter.owner)
+            vault = Vault(new_database(self.engine, folder), chain.owner)
             log = LocalLog(folder, vault.derive(b"local log"))
             gateway = Gateway(
-                submitter, vault, log, None, folder, update_service_wallet=lambda it: it(wallet)
+                chain, vault, log, None, folder, update_service_wallet=lambda it: it(wallet)
             )
             stack.callback(gateway.close)
             yield gateway
@@ -175,7 +175,7 @@ class Pair:
 
     async def register(self, gateway: Gateway) -> Patient:
         wallet = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
-        builder, author = gateway.submitter.builder(), gateway.submitter.recipient
+        builder, author = gateway.chain.builder(), gateway.chain.recipient
         key = builder.register_patient(card(wallet), wallet.signing_key, author)
         records = [builder.put(each, key) for each in (PERSON, b'{"resourceType":"Condition"}')]
         await self.commit(builder)
@@ -273,14 +273,14 @@ async def check_restored(pair: Pair, path: Path, ages: tuple[str | None, ...]) -
         for source in [path / age / A / name for name in names] if age else ():
             (shutil.copytree if source.is_dir() else shutil.copy)(source, live / A / source.name)
     async with pair.running(live) as gateway:
-        commit, at_attestation = gateway.submitter.commit_actions, []
+        commit, at_attestation = gateway.chain.commit_actions, []
 
         async def watched(*actions: Any) -> Any:
             if isinstance(actions[0], ErasureAttest):
                 at_attestation.append(pair.copies(live, gateway, pair.patients[2]))
             return await commit(*actions)
 
-        gateway.submitter.commit_actions = watched  # type: ignore[method-assign]
+        gateway.chain.commit_actions = watched  # type: ignore[method-assign]
         async with background(gateway.run()):
             await pair.settle(gateway)
             found = [pair.copies(live, gateway, each) for each in pair.patients]

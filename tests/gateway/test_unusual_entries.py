@@ -28,9 +28,9 @@ async def populate(harness: Harness) -> bytes:
     anna = harness.anna
     bert = new_wallet("patient", None, harness.hospitals.random)
     for patient in (anna, bert):
-        builder = harness.a.submitter.builder()
+        builder = harness.a.chain.builder()
         key = builder.register_patient(
-            card(patient), patient.signing_key, harness.a.submitter.recipient
+            card(patient), patient.signing_key, harness.a.chain.recipient
         )
         record = builder.put(TEXT, key)
         assert (await harness.finish(builder)).ok

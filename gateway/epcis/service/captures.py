@@ -23,7 +23,7 @@ from client.epcis.identity import event_identity
 from client.epcis.outsiders import check_return, is_return, with_file
 from client.epcis.planning import CaptureOptions, PlannedEvent, transactions
 from client.event_capture import CapturedEvent, readers_category
-from gateway.core.chain import NoQuorum, Submitter
+from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import run_with_retries
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, of_rejection
@@ -66,15 +66,14 @@ class Captures:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         writer: RecordWriter,
         events: Events,
         composer: Composer,
         storage: JobStore,
         indexer: EventIndexer,
     ) -> None:
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._writer = writer
         self._events = events
         self._composer = composer
@@ -101,7 +100,7 @@ class Captures:
         if the event was rejected, but another was committed in its place to keep track of the
         goods.
         """
-        (event,) = await self._backend.in_thread(
+        (event,) = await self._chain.in_thread(
             lambda: self._composer.read(raw, options, single=True)
         )
         async with self._recording_if_refused([event]):
@@ -124,15 +123,15 @@ class Captures:
         """Stores and queues a job that captures the events of the EPCIS document `raw`. `behaviour`
         says whether the job stops at a rejected event. Raises `EpcisProblem` for invalid input, or
         `Busy` if `caller` has too many unfinished jobs."""
-        events = await self._backend.in_thread(lambda: self._composer.read(raw, options))
+        events = await self._chain.in_thread(lambda: self._composer.read(raw, options))
         if behaviour == "rollback":
             async with self._recording_if_refused(events):
                 for each in transactions(events):
-                    await self._backend.in_thread(partial(self._composer.check_fits, each))
+                    await self._chain.in_thread(partial(self._composer.check_fits, each))
         job = Job(
-            self._submitter.random(JOB_ID_BYTES),
+            self._chain.random(JOB_ID_BYTES),
             caller,
-            self._submitter.clock.wall_ms(),
+            self._chain.clock.wall_ms(),
             None,
             behaviour,
             events,
@@ -143,7 +142,7 @@ class Captures:
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
         try:
-            await self._backend.in_thread(lambda: self._storage.add(job))
+            await self._chain.in_thread(lambda: self._storage.add(job))
         except BaseException:
             self._quota.give_back((job.caller,), _size(job))
             raise
@@ -169,9 +168,9 @@ class Captures:
                 kind = type(error).__name__
                 _LOG.error("a capture job failed with an unexpected error: %s", kind)
                 captured, errors, record = [], [_UNEXPECTED], None
-            done = job.finished(self._submitter.clock.wall_ms(), len(captured), tuple(errors))
+            done = job.finished(self._chain.clock.wall_ms(), len(captured), tuple(errors))
             done = replace(done, exported=sum(each.is_export for each in captured), record=record)
-            await run_with_retries(self._backend, lambda: self._storage.put(done))
+            await run_with_retries(self._chain, lambda: self._storage.put(done))
             self._quota.give_back((job.caller,), _size(job))
 
     async def _capture_job(self, job: Job) -> tuple[list[PlannedEvent], list[JobError]]:
@@ -194,15 +193,15 @@ class Captures:
     async def _is_kept(self, event: PlannedEvent) -> bool:
         """Returns whether `event` was imported from an outside supplier's file, and that file is
         already stored on the chain as a record."""
-        record, state = event.record, decoded(self._backend.store.state)
+        record, state = event.record, decoded(self._chain.state)
         if record is None:
             return False
-        return await self._backend.in_thread(lambda: RECORD.get(state, record) is not None)
+        return await self._chain.in_thread(lambda: RECORD.get(state, record) is not None)
 
     # Committing events.
 
     async def _commit(self, events: Sequence[PlannedEvent]) -> None:
-        await self._backend.in_thread(lambda: self._composer.check_fits(events))
+        await self._chain.in_thread(lambda: self._composer.check_fits(events))
         await self._ensure_captured(events)
 
     @asynccontextmanager
@@ -222,7 +221,7 @@ class Captures:
         `code`, so that a recall still finds the goods. Returns whether any was committed."""
         recorded = False
         for event in events:
-            candidates = await self._backend.in_thread(
+            candidates = await self._chain.in_thread(
                 partial(self._composer.recordings, event, code)
             )
             with suppress(EpcisProblem):  # A different event may have the same ID.
@@ -259,7 +258,7 @@ class Captures:
         destinations = await self._destinations(events)
         corrected = await self._corrected(events)
         await self._check_returns(events)
-        owner, ourselves = self._submitter.owner, (self._submitter.member,)
+        owner, ourselves = self._chain.owner, (self._chain.member,)
         private = Destination(owner, readers_category("parties", ourselves), ourselves)
         record = None if await self._is_kept(events[0]) else events[0].record
 
@@ -273,7 +272,7 @@ class Captures:
 
         written = await self._writer.write(destinations + [private] * bool(record), compose)
         sender, captured = (
-            self._submitter.wallet.principal,
+            self._chain.wallet.principal,
             zip(events, written.outcome, strict=True),
         )
         await self._indexer.add([Committed(sender, it.key, each.binding) for each, it in captured])
@@ -281,10 +280,10 @@ class Captures:
     async def _check_returns(self, events: Sequence[PlannedEvent]) -> None:
         """Raises `InvalidMessage` if one of `events` takes goods back from an outside customer, but
         does not match what this organization shipped to that customer."""
-        in_thread, store = self._backend.in_thread, self._backend.store
+        in_thread = self._chain.in_thread
 
         async def exports(name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
-            found = items.exports(store.state, self._submitter.member, name)
+            found = items.exports(self._chain.state, self._chain.member, name)
             for number, amount in await in_thread(lambda: list(found)):
                 opened = await self._events.open([number])
                 yield parse_document(opened[0].document).events[0] if opened else None, amount
@@ -308,12 +307,12 @@ class Captures:
         """
 
         async def declares(document: bytes) -> bool:
-            identity = await self._backend.in_thread(lambda: event_identity(document))
+            identity = await self._chain.in_thread(lambda: event_identity(document))
             return bool(identity.declaration)
 
         found = {}
         for event in events:
-            ours = (self._submitter.member, event.binding)
+            ours = (self._chain.member, event.binding)
             if event.visibility == "parties" and await declares(event.document):
                 for each in await self._events.existing(event.id):
                     is_ours = (each.entry.organization, each.entry.binding) == ours
@@ -323,7 +322,7 @@ class Captures:
 
     async def _destinations(self, events: Sequence[PlannedEvent]) -> list[Destination]:
         """Returns the record category of each event, which determines its encryption key."""
-        return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
+        return await self._chain.in_thread(lambda: list(map(self._composer.destination, events)))
 
     async def _uncommitted(self, events: Sequence[PlannedEvent]) -> list[PlannedEvent]:
         """Returns the events that are not on the chain yet. Raises `EpcisProblem` (409) if a
@@ -343,10 +342,10 @@ class Captures:
         """
         key = None if destination.readers is None else await self._writer.last_key(destination)
         existing = await self._events.existing(event.id, key)
-        return await self._backend.in_thread(lambda: self._same(event, existing))
+        return await self._chain.in_thread(lambda: self._same(event, existing))
 
     def _same(self, event: PlannedEvent, existing: Sequence[Opened]) -> Opened | None:
-        ours = [each for each in existing if each.entry.organization == self._submitter.member]
+        ours = [each for each in existing if each.entry.organization == self._chain.member]
         if not ours:
             return None
         declaration = event_identity(event.document).declaration

@@ -34,7 +34,7 @@ from client.event_capture import (
     readers_of,
 )
 from client.wallets.key_replacement import without_pending_organization_keys
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import EVENTS_MAX
 from gateway.epcis.service.product_keys import ProductKeys
@@ -53,8 +53,8 @@ _NO_KEY: Final = bytes(32)
 class Composer:
     """Builds the `supply.capture` ledger actions for the events that the gateway captures."""
 
-    def __init__(self, submitter: Submitter, products: ProductKeys) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, products: ProductKeys) -> None:
+        self._chain = chain
         self._products = products
 
     def read(
@@ -72,16 +72,16 @@ class Composer:
             raise invalid(
                 (Fault("epcis.no_event", "/epcisBody/eventList", "expected at least one event"),)
             )
-        wallet, state = self._submitter.wallet, decoded(self._submitter.backend.store.state)
+        wallet, state = self._chain.wallet, decoded(self._chain.state)
         hashes = (each.public.hash for each in wallet.organization_keys)
-        entries = [ORGANIZATION_KEY.get(state, self._submitter.member, each) for each in hashes]
+        entries = [ORGANIZATION_KEY.get(state, self._chain.member, each) for each in hashes]
         wallet = without_pending_organization_keys(wallet, entries)
         try:
             planned = plan(events, options, wallet)
             if options.intake:
                 planned = as_intake(planned, raw, document.products, wallet)
-            parties = partial(parties_of, self._submitter.backend.store.state)
-            planned = addressed(planned, self._submitter.member, parties)
+            parties = partial(parties_of, self._chain.state)
+            planned = addressed(planned, self._chain.member, parties)
         except InvalidDocument as error:
             raise invalid(error.faults) from None
         except PlanTooLarge:
@@ -100,7 +100,7 @@ class Composer:
         if len(events) > TRANSACTION_EVENTS_MAX:
             raise too_many_events(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
-        maximum = self._submitter.parameters().transaction_weight_max
+        maximum = self._chain.parameters().transaction_weight_max
         for each, weight in zip(events, weights, strict=True):
             if weight > maximum:
                 raise _too_large(each, "the event changes too much for one ledger transaction")
@@ -124,15 +124,13 @@ class Composer:
     def destination(self, event: PlannedEvent) -> Destination:
         """Returns the owner and record category that select the encryption key for `event`. Each
         set of members that may read events has its own category, and therefore its own key."""
-        owner = self._submitter.owner
+        owner = self._chain.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
         parsed = event.parsed()
-        state = self._submitter.backend.store.state
+        state = self._chain.state
         manufacturers = manufacturers_of(state, parsed)
-        readers = readers_of(
-            parsed, self._submitter.member, parties_of(state, parsed), manufacturers
-        )
+        readers = readers_of(parsed, self._chain.member, parties_of(state, parsed), manufacturers)
         return Destination(owner, readers_category(event.visibility, readers), readers)
 
     def add(
@@ -170,7 +168,7 @@ class Composer:
         ledger will store it, and `content` describes its encrypted document. Raises `EpcisProblem`
         (422) if this organization lacks the key needed to hash the event's serial numbers."""
         parsed = event.parsed()
-        parties = parties_of(self._submitter.backend.store.state, parsed)
+        parties = parties_of(self._chain.state, parsed)
         hidden: dict[str, bytes] = {}
         for gtin, secret in self._products.hidden_in(parsed).items():
             if secret is None:
@@ -181,8 +179,8 @@ class Composer:
     def recordings(self, event: PlannedEvent, code: str) -> tuple[PlannedEvent, ...]:
         """Returns the events to try in place of `event`, which the ledger rejected with the error
         `code`, so that recalls still find the goods or their use is blocked."""
-        parties = parties_of(self._submitter.backend.store.state, event.parsed())
-        return recordings(event, code, parties, self._submitter.clock.wall_ms())
+        parties = parties_of(self._chain.state, event.parsed())
+        return recordings(event, code, parties, self._chain.clock.wall_ms())
 
 
 def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:

@@ -10,14 +10,13 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
+from gateway.core.chain import Chain
 from gateway.core.errors import ReadError, Unavailable
-from gateway.core.chain import Submitter
 from gateway.epcis.model.documents import ResultEvent
 from gateway.keys.keyring import Keyring
 from gateway.records.contents import Contents
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
-from ledger.state import DecodedState, decoded
 from ledger.supply.queries.items import event_number
 from node.backend import Busy
 
@@ -62,15 +61,14 @@ class Missing(NamedTuple):
 class EventDocuments:
     """Reads and decrypts EPCIS event documents from this node's own disk."""
 
-    def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
-        self._backend = submitter.backend
+    def __init__(self, chain: Chain, keyring: Keyring) -> None:
+        self._chain = chain
         self._keyring = keyring
-        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
+        self._contents = Contents(chain.attachments, chain.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
         """Returns the sequence numbers of the `committed` events that this node has. Blocking."""
-        with self._backend.store.snapshot() as snapshot:
-            state = DecodedState(snapshot)
+        with self._chain.snapshot() as state:
             found = []
             for each in committed:
                 sender = principal(state, each.sender)
@@ -85,7 +83,7 @@ class EventDocuments:
         """Returns the result of calling `use`, in a thread, on the decrypted events with these
         `numbers`. An event that is not downloaded yet appears as `Missing`. Events that are invalid
         or that this organization cannot decrypt are skipped."""
-        entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
+        entries, sealed = await self._chain.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
             key = await self._key(name)
@@ -99,16 +97,15 @@ class EventDocuments:
                 elif (key := keys[name]) is not None and (one := self._open(number, entry, key)):
                     yield one
 
-        with self._backend.reading(it.content.ciphertext for it in entries.values() if it):
-            return await self._backend.in_thread(lambda: use(opened()))
+        with self._chain.reading(it.content.ciphertext for it in entries.values() if it):
+            return await self._chain.in_thread(lambda: use(opened()))
 
     def _entries(
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
         """Returns the ledger entries of the events with these `numbers` (None if not on this node
         yet), and, for each key that encrypts these events, whether this node has downloaded it."""
-        with self._backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
+        with self._chain.snapshot() as state:
             entries = {number: EVENT.get(state, number) for number in numbers}
         names = {document_name(each) for each in entries.values() if each is not None}
         return entries, {name: self._keyring.is_fetched(name) for name in names}

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 from client.crypto.category import CategoryKey
 from client.event_capture import event_key as named_under
+from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
-from gateway.core.chain import Submitter
 from gateway.epcis.model.criteria import OneOf
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
@@ -48,22 +48,21 @@ class Events:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         documents: EventDocuments,
         index: EventIndex,
         executor: FairExecutor,
     ) -> None:
         self._executor = executor
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._documents = documents
         self._index = index
 
     async def is_suspended(self) -> bool:
         """Returns whether the organization is suspended and therefore may not query events."""
-        store, member = self._backend.store, self._submitter.member
-        return await self._backend.in_thread(
-            lambda: is_organization_suspended(decoded(store.state), member)
+        state, member = self._chain.state, self._chain.member
+        return await self._chain.in_thread(
+            lambda: is_organization_suspended(decoded(state), member)
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
@@ -75,7 +74,7 @@ class Events:
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))
-        ours = self._submitter.wallet.principal
+        ours = self._chain.wallet.principal
         behind = [Committed(ours, name, binding) for name in names for binding in (True, False)]
 
         def look() -> list[int]:
@@ -83,7 +82,7 @@ class Events:
             found = self._index.find(wanted, None, None, SCANNED_EVENTS_MAX, timed=False)
             return [each.position.number for each in found] + self._documents.numbers(behind)
 
-        numbers = await self._backend.in_thread(look)
+        numbers = await self._chain.in_thread(look)
         return await self.open(list(dict.fromkeys(numbers)))
 
     async def page(
@@ -199,7 +198,7 @@ class Events:
         for start in range(0, min(len(numbers), SCANNED_EVENTS_MAX), OPEN_BATCH_EVENTS):
             part = numbers[start : min(start + OPEN_BATCH_EVENTS, SCANNED_EVENTS_MAX)]
             for each in await self.open(part):
-                new = await self._backend.in_thread(partial(self._new_items, each))
+                new = await self._chain.in_thread(partial(self._new_items, each))
                 for at, written in enumerate(new):
                     if each.number == number and at < skipped:
                         continue
@@ -238,7 +237,7 @@ class Events:
                     found.append((by_number[each.number], each))
             return found
 
-        return await self._backend.in_thread(look)
+        return await self._chain.in_thread(look)
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
         """Decrypts the events with these `numbers` that the organization can read. An event that

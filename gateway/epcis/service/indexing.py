@@ -14,13 +14,14 @@ from typing import Final
 
 from client.crypto.category import CategoryKey
 from client.event_capture import own_key
+from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.database import DatabaseProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
 from gateway.epcis.service.event_index import TERMS_MAX, EventIndex, Listing, Progress
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
-from node.backend import Backend, Busy
+from node.backend import Busy
 from node.containment import failing, in_short
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -39,9 +40,9 @@ class EventIndexer(BlockConsumer):
     kinds: frozenset[type[Action]] = frozenset({SupplyCapture})
 
     def __init__(
-        self, backend: Backend, documents: EventDocuments, index: EventIndex, differs: Differs
+        self, chain: Chain, documents: EventDocuments, index: EventIndex, differs: Differs
     ) -> None:
-        self._backend = backend
+        self._chain = chain
         self._documents = documents
         self._index = index
         self._differs = differs
@@ -50,18 +51,18 @@ class EventIndexer(BlockConsumer):
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:
-        await self._note(await self._backend.in_thread(self._index.progress))
+        await self._note(await self._chain.in_thread(self._index.progress))
 
     async def consume(self, block: FollowedBlock) -> None:
         """Indexes all events up to the last one in `block`."""
-        numbers = await self._backend.in_thread(lambda: self._documents.numbers(_committed(block)))
+        numbers = await self._chain.in_thread(lambda: self._documents.numbers(_committed(block)))
         await self.load()
         for part in _parts(self.progress.seen, max(numbers, default=0)):
             await self._add_absent(part, seen=part)
 
     async def add(self, committed: Sequence[Committed]) -> None:
         """Indexes the newly `committed` events right away, so that the caller can query them."""
-        numbers = await self._backend.in_thread(lambda: self._documents.numbers(committed))
+        numbers = await self._chain.in_thread(lambda: self._documents.numbers(committed))
         await self._add_absent(numbers, seen=())
 
     async def rebuild(self) -> int:
@@ -92,12 +93,12 @@ class EventIndexer(BlockConsumer):
     async def _retry(self) -> None:
         await self.load()
         awaited, after = self._index.awaited, 0
-        while part := await self._backend.in_thread(partial(awaited, after, BATCH_EVENTS)):
+        while part := await self._chain.in_thread(partial(awaited, after, BATCH_EVENTS)):
             await self._add_absent(part, seen=part)
             after = part[-1]
 
     async def _add_absent(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
+        await self._add(await self._chain.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
         """Indexes the events with these `numbers`, and marks the event numbers in `seen` as
@@ -123,7 +124,7 @@ class EventIndexer(BlockConsumer):
             for (number,), error in await failing(work, numbers, passing=(Busy,)):
                 _LOG.error("cannot index event %d: %s", number, in_short(error))
         keep = partial(self._index.add, list(listings.values()), seen, awaited)
-        await self._note(await self._backend.in_thread(keep))
+        await self._note(await self._chain.in_thread(keep))
 
     def _listing(self, opened: Opened) -> Listing:
         number, entry = opened.number, opened.entry

@@ -14,7 +14,7 @@ from client.crypto.product_key import open_product_key
 from client.epcis.events import Event
 from client.epcis.facts import serials_named
 from client.errors import NotARecipient, Tampered
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from ledger.schema.goods import PRODUCT, PRODUCT_SHARE
 from ledger.state import decoded
 from node.backend import Busy
@@ -28,8 +28,8 @@ KEYS_MAX: Final = 65_536
 class ProductKeys:
     """The gateway's thread-safe cache of the keys that hide products' serial numbers."""
 
-    def __init__(self, submitter: Submitter) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain) -> None:
+        self._chain = chain
         self._known: OrderedDict[tuple[str, bytes], bytes] = OrderedDict()
         self._lock = Lock()
 
@@ -58,15 +58,15 @@ class ProductKeys:
         return self._hidden((gtin,)).get(gtin)
 
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:
-        state = decoded(self._submitter.backend.store.state)
+        state = decoded(self._chain.state)
         found: dict[str, bytes | None] = {}
         for gtin in gtins:
             product = PRODUCT.get(state, gtin)
             if product is None or product.seals is None:
                 continue
             digest: bytes | None = product.seals
-            if product.manufacturer != self._submitter.member:
-                share = PRODUCT_SHARE.get(state, gtin, self._submitter.owner)
+            if product.manufacturer != self._chain.member:
+                share = PRODUCT_SHARE.get(state, gtin, self._chain.owner)
                 digest = None if share is None else share.sealed
             found[gtin] = None if digest is None else self._opened(gtin, digest)
         return found
@@ -87,7 +87,7 @@ class ProductKeys:
 
     def _open(self, gtin: str, digest: bytes) -> bytes | None:
         try:
-            attachment = self._submitter.backend.attachments.read(digest)
+            attachment = self._chain.attachments.read(digest)
         except AttachmentMissing:
             raise Busy(
                 "product.key_missing", "this node has not yet downloaded the key of a product"
@@ -95,8 +95,8 @@ class ProductKeys:
         except (AttachmentErased, AttachmentDamaged):
             return None
         try:
-            chain_id = self._submitter.network.chain_id
-            return open_product_key(attachment, gtin, chain_id, self._submitter.wallet.keyring())
+            chain_id = self._chain.network.chain_id
+            return open_product_key(attachment, gtin, chain_id, self._chain.wallet.keyring())
         except (NotARecipient, Tampered, InvalidMessage) as error:
             _LOG.warning("cannot decrypt a product key: %s", error.code)
             return None

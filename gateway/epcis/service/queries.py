@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from client.fhir_json import Value, canonical
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.query import Query, QueryContext, from_document
@@ -27,15 +27,15 @@ QUERIES_MAX: Final = 1_000
 class Queries:
     """The gateway's named queries, cached in memory and stored in the database."""
 
-    def __init__(self, submitter: Submitter, storage: EncryptedMap) -> None:
-        self._submitter = submitter
+    def __init__(self, chain: Chain, storage: EncryptedMap) -> None:
+        self._chain = chain
         self._storage = storage
         self._queries: dict[str, NamedQuery] = {}
         self._changing = Turns()
 
     async def load(self) -> None:
         """Loads the stored queries. Must be called before any other method."""
-        stored = await self._submitter.backend.in_thread(
+        stored = await self._chain.in_thread(
             lambda: [NAMED_QUERY.decode(raw) for _, raw in self._storage.items()]
         )
         self._queries = {each.name: each for each in stored}
@@ -62,10 +62,10 @@ class Queries:
         raw = canonical(definition)
         if len(raw) > QUERY_BYTES_MAX:
             raise _invalid(f"a query of at most {QUERY_BYTES_MAX} bytes", "query")
-        query = NamedQuery(name, caller, self._submitter.clock.wall_ms(), raw)
+        query = NamedQuery(name, caller, self._chain.clock.wall_ms(), raw)
         async with self._changing:
             self._check_capacity(query)
-            await self._submitter.backend.in_thread(
+            await self._chain.in_thread(
                 lambda: self._storage.add(name.encode(), NAMED_QUERY.encode_checked(query))
             )
             self._queries[name] = query
@@ -109,11 +109,11 @@ class Queries:
     async def delete(self, name: str) -> None:
         async with self._changing:
             self.get(name)
-            await self._submitter.backend.in_thread(lambda: self._storage.remove(name.encode()))
+            await self._chain.in_thread(lambda: self._storage.remove(name.encode()))
             del self._queries[name]
 
     def this_year(self) -> int:
-        return datetime.fromtimestamp(self._submitter.clock.wall_ms() / 1_000, UTC).year
+        return datetime.fromtimestamp(self._chain.clock.wall_ms() / 1_000, UTC).year
 
 
 def _invalid(expected: str, where: str) -> EpcisProblem:

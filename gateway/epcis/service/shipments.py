@@ -19,7 +19,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event, Quantity
 from client.epcis.facts import hidden_name
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile
 from gateway.epcis.problem import EpcisProblem, not_found
@@ -34,7 +34,6 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import product_name
 from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
 from ledger.supply.queries.trace import is_effective
-from node.api.routes.supply import actions_of
 from node.backend import Busy
 
 _Attribute = Literal[
@@ -49,7 +48,7 @@ class Shipments:
     and addresses of the trading partners. `affirms` adds the statement of compliance that US law
     (DSCSA) requires."""
 
-    submitter: Submitter
+    chain: Chain
     events: Events
     products: ProductKeys
     parties_file: Path | None
@@ -65,26 +64,26 @@ class Shipments:
         shipping = next(filter(self._is_ours, await self.events.existing(event_id)), None)
         if shipping is None:
             raise not_found("shipment", "path.eventID")
-        backend = self.submitter.backend
-        manifest = Manifest(backend.store.state, actions_of(backend.store), shipping.number)
+        chain = self.chain
+        manifest = Manifest(chain.state, chain.supply_actions(), shipping.number)
         try:
-            loads = await backend.in_thread(lambda: list(manifest.loads()))
+            loads = await chain.in_thread(lambda: list(manifest.loads()))
         except BlockMissing:
             raise Busy(
                 "epcis.not_readable_yet", "this node is still downloading events; try again"
             ) from None
-        origins = await backend.in_thread(
+        origins = await chain.in_thread(
             lambda: {name: manifest.origin(name) for load in loads for name in _names(load)}
         )
         numbers = {*origins.values(), *(number for each in loads for number in each.events)}
         opened = await self.events.open(sorted(numbers), complete=True)
-        return await backend.in_thread(lambda: self._write(manifest, loads, origins, opened))
+        return await chain.in_thread(lambda: self._write(manifest, loads, origins, opened))
 
     def _is_ours(self, opened: Opened) -> bool:
         entry = opened.entry
         is_shipping = is_effective(entry) and rule_of(entry).effect == "ship"
         # A shipping event in an intake describes the supplier's shipment, not ours.
-        return is_shipping and not entry.vouched and entry.organization == self.submitter.member
+        return is_shipping and not entry.vouched and entry.organization == self.chain.member
 
     def _write(
         self,
@@ -93,8 +92,7 @@ class Shipments:
         origins: Mapping[str, int],
         opened: Sequence[Opened],
     ) -> bytes:
-        store = self.submitter.backend.store
-        state = decoded(store.state)
+        state = decoded(self.chain.state)
         documents = _Documents(opened, self.products)
         shipping = documents.events[loads[0].events[0]]
 
@@ -115,7 +113,7 @@ class Shipments:
             amounts.setdefault(amount.item_class, []).append(amount)
         for lot in amounts:
             # Amounts have no serial numbers, so any of them may be the ones that were vouched for.
-            vouched = any(store.state.scan(VOUCHED.prefix_for(lot)))
+            vouched = any(self.chain.state.scan(VOUCHED.prefix_for(lot)))
             groups.setdefault((origins[lot], lot, vouched), [])
         made = list[FileEvent]()
         for (number, lot, vouched), items in sorted(groups.items()):
@@ -147,7 +145,7 @@ class Shipments:
         }
         prefixes = documents.prefixes.union(*(each.gs1_prefixes for each in members(state)))
         file = ShipmentFile(shipping, events, products, self._addresses(), prefixes, self.affirms)
-        return file.xml(self.submitter.clock.wall_ms())
+        return file.xml(self.chain.clock.wall_ms())
 
     def _addresses(self) -> Mapping[str, Mapping[str, str]]:
         try:

@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
+from gateway.core.retry import run_with_retries
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.core.retry import run_with_retries
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
 from gateway.epcis.model.schedule import invalid_controls, schedule_of
@@ -90,7 +90,7 @@ class Subscriptions:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         events: Events,
         indexer: EventIndexer,
         queries: Queries,
@@ -99,8 +99,7 @@ class Subscriptions:
         hosts: Collection[str],
     ) -> None:
         """Creates the subscription service. Webhooks may only target `hosts`."""
-        self._submitter = submitter
-        self._backend = submitter.backend
+        self._chain = chain
         self._events = events
         self._queries = queries
         self._storage = storage
@@ -116,7 +115,7 @@ class Subscriptions:
 
     async def load(self) -> None:
         """Loads the stored subscriptions. Call it once, right after loading the queries."""
-        stored = await self._backend.in_thread(self._storage.items)
+        stored = await self._chain.in_thread(self._storage.items)
         subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
         for each in subscriptions:
             # A write reported as failed may have been committed and outlived its query.
@@ -157,7 +156,7 @@ class Subscriptions:
             if "initialRecordTime" not in document:
                 subscription = await self._after(subscription, self._indexer.progress.settled)
             raw = SUBSCRIPTION.encode_checked(subscription)
-            await self._backend.in_thread(lambda: self._storage.add(subscription.id, raw))
+            await self._chain.in_thread(lambda: self._storage.add(subscription.id, raw))
             self._subscriptions[subscription.id] = subscription
         self._queue.put_nowait(subscription.id)
         return subscription
@@ -190,10 +189,10 @@ class Subscriptions:
         report_if_empty = document.get("reportIfEmpty", False)
         if not isinstance(report_if_empty, bool):
             raise invalid_controls("true or false", "reportIfEmpty")
-        now_ms = self._submitter.clock.wall_ms()
+        now_ms = self._chain.clock.wall_ms()
         initial_ms = _initial(document.get("initialRecordTime"), now_ms)
         return Subscription(
-            self._submitter.random(SUBSCRIPTION_ID_BYTES),
+            self._chain.random(SUBSCRIPTION_ID_BYTES),
             query,
             caller,
             now_ms,
@@ -209,7 +208,7 @@ class Subscriptions:
         )
 
     async def _after(self, subscription: Subscription, sent: int) -> Subscription:
-        entry = await self._backend.in_thread(lambda: event(self._backend.store.state, sent))
+        entry = await self._chain.in_thread(lambda: event(self._chain.state, sent))
         return replace(subscription, sent=sent, sent_ms=0 if entry is None else entry.recorded_ms)
 
     def get(self, query: str, name: bytes) -> Subscription:
@@ -239,7 +238,7 @@ class Subscriptions:
 
     async def delete(self, subscription: Subscription) -> None:
         """Durably deletes a subscription and stops its deliveries."""
-        await self._backend.in_thread(lambda: self._storage.remove(subscription.id))
+        await self._chain.in_thread(lambda: self._storage.remove(subscription.id))
         self._subscriptions.pop(subscription.id, None)
         self._delivery_errors.pop(subscription.id, None)
         task = self._tasks.pop(subscription.id, None)
@@ -272,7 +271,7 @@ class Subscriptions:
     async def _serve(self, session: aiohttp.ClientSession, name: bytes) -> None:
         schedule = self._subscriptions[name].times()
         await self._rewind_other_history(self._subscriptions[name])
-        due_ms = self._submitter.clock.wall_ms()
+        due_ms = self._chain.clock.wall_ms()
         while name in self._subscriptions:
             if schedule is None:
                 await self._indexer.wait_until_settled_past(self._subscriptions[name].sent)
@@ -281,7 +280,7 @@ class Subscriptions:
                 if following is None:
                     return
                 due_ms = following
-                await until(self._submitter.clock, due_ms)
+                await until(self._chain.clock, due_ms)
             try:
                 await self._send_new(session, name)
             except Exception as error:  # noqa: BLE001 - one subscription does not end the node
@@ -294,11 +293,7 @@ class Subscriptions:
         the chain. This happens if the network lost blocks and reused their event numbers, and the
         subscription was restored from a backup made before the loss."""
 
-        def chain_ms() -> int:
-            with self._backend.store.snapshot() as state:
-                return state.header.timestamp_ms
-
-        while await self._backend.in_thread(chain_ms) < subscription.sent_ms:  # noqa: ASYNC110 - rare
+        while self._chain.tip().timestamp_ms < subscription.sent_ms:  # noqa: ASYNC110 - rare
             await asyncio.sleep(WAIT_S_MAX)
         if await self._after(subscription, subscription.sent) != subscription:
             _LOG.warning("a subscription starts over, because the chain lacks its last event")
@@ -323,7 +318,7 @@ class Subscriptions:
                 if not await self._deliver(session, subscription, page.events):
                     maximum = max(1, maximum // 2)
                     continue
-                empty, notified_ms = False, self._submitter.clock.wall_ms()
+                empty, notified_ms = False, self._chain.clock.wall_ms()
             upto = bound if page.next is None else page.next.number
             done = replace(await self._after(subscription, upto), notified_ms=notified_ms)
             if name not in self._subscriptions:
@@ -331,7 +326,7 @@ class Subscriptions:
             self._subscriptions[name] = done
             if deliver:
                 keep = partial(self._storage.update, name, SUBSCRIPTION.encode(done))
-                await run_with_retries(self._backend, keep)
+                await run_with_retries(self._chain, keep)
             if page.next is None:
                 return
 
@@ -345,13 +340,13 @@ class Subscriptions:
         False if it rejects two or more events as too large (413), so the caller can send fewer."""
         document = query_document(
             events,
-            self._submitter.clock.wall_ms(),
+            self._chain.clock.wall_ms(),
             subscription.epc_format,
             query=subscription.query,
             subscription=subscription.id.hex(),
         )
-        body = await self._backend.in_thread(lambda: canonical(document))
-        pause_s, attempts, since_ms = RETRY_S_MIN, 0, self._submitter.clock.wall_ms()
+        body = await self._chain.in_thread(lambda: canonical(document))
+        pause_s, attempts, since_ms = RETRY_S_MIN, 0, self._chain.clock.wall_ms()
         while True:
             code, detail = await self._attempt(session, subscription, body)
             if not code:
@@ -360,7 +355,7 @@ class Subscriptions:
             if code == "epcis.receiver_413" and len(events) > 1:
                 return False
             attempts += 1
-            next_ms = self._submitter.clock.wall_ms() + int(pause_s * 1_000)
+            next_ms = self._chain.clock.wall_ms() + int(pause_s * 1_000)
             self._delivery_errors[subscription.id] = DeliveryError(
                 code, detail, attempts, since_ms, next_ms
             )
@@ -372,7 +367,7 @@ class Subscriptions:
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
         """Posts `body` once. Returns (error code, message), or two empty strings on success."""
-        if not await self._backend.in_thread(lambda: self._has_valid_key(subscription.caller)):
+        if not await self._chain.in_thread(lambda: self._has_valid_key(subscription.caller)):
             return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
         headers = {"Content-Type": "application/json"}
         if subscription.signature_token:
@@ -414,8 +409,8 @@ class Subscriptions:
                 self._disconnected.notify_all()
 
     def _has_valid_key(self, caller: bytes) -> bool:
-        state = self._backend.store.state
-        return bool(ledger_queries.sender_keys(state, caller, self._submitter.next_block_ms()))
+        state = self._chain.state
+        return bool(ledger_queries.sender_keys(state, caller, self._chain.next_block_ms()))
 
 
 async def until(clock: Clock, at_ms: int) -> None:

@@ -11,11 +11,11 @@ from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
+from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
-from gateway.core.chain import Submitter
+from gateway.core.retry import RETRY_S_MAX
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.core.retry import RETRY_S_MAX
 from gateway.epcis.service.captures import Captures
 from gateway.epcis.service.composing import Composer, parties_of
 from gateway.epcis.service.event_documents import EventDocuments
@@ -62,31 +62,31 @@ class Supply:
 
     def __init__(
         self,
-        submitter: Submitter,
+        chain: Chain,
         vault: Vault,
         keyring: Keyring,
         writer: RecordWriter,
         executor: FairExecutor,
         settings: EpcisSettings,
     ) -> None:
-        self._submitter = submitter
-        self.products = ProductKeys(submitter)
+        self._chain = chain
+        self.products = ProductKeys(chain)
         self.binding = settings.binding
         self.visibility = settings.visibility
         self.token_key = vault.derive(_TOKENS_KEY)
-        database, documents = vault.database, EventDocuments(submitter, keyring)
+        database, documents = vault.database, EventDocuments(chain, keyring)
         self.index = EventIndex(database)
-        self.events = Events(submitter, documents, self.index, executor)
-        self.indexer = EventIndexer(submitter.backend, documents, self.index, self._differs)
-        composer = Composer(submitter, self.products)
+        self.events = Events(chain, documents, self.index, executor)
+        self.indexer = EventIndexer(chain, documents, self.index, self._differs)
+        composer = Composer(chain, self.products)
         self.shipments = Shipments(
-            submitter, self.events, self.products, settings.parties_file, settings.affirms
+            chain, self.events, self.products, settings.parties_file, settings.affirms
         )
         self.jobs = JobStore(database)
-        self.captures = Captures(submitter, writer, self.events, composer, self.jobs, self.indexer)
-        self.queries = Queries(submitter, EncryptedMap(database, QUERIES_NAMESPACE))
+        self.captures = Captures(chain, writer, self.events, composer, self.jobs, self.indexer)
+        self.queries = Queries(chain, EncryptedMap(database, QUERIES_NAMESPACE))
         self.subscriptions = Subscriptions(
-            submitter,
+            chain,
             self.events,
             self.indexer,
             self.queries,
@@ -104,7 +104,7 @@ class Supply:
                 return
             await self.indexer.load()
             await self.queries.load()
-            unfinished = await self._submitter.backend.in_thread(self.jobs.running)
+            unfinished = await self._chain.in_thread(self.jobs.running)
             await self.subscriptions.load()
             self.captures.resume(unfinished)
             self._loaded = True
@@ -138,7 +138,7 @@ class Supply:
         """Returns whether an event's `document` is invalid or contradicts its ledger `entry`."""
         try:
             (event,) = parse_document(document).events
-            parties = parties_of(self._submitter.backend.store.state, event)
+            parties = parties_of(self._chain.state, event)
             hidden = self.products.readable(event)
             return bool(compare(event, document, entry, key, parties, hidden).differs)
         except (InvalidMessage, ValueError):

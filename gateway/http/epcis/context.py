@@ -102,14 +102,14 @@ class RequestContext:
 
     @property
     def now_ms(self) -> int:
-        return self.gateway.submitter.clock.wall_ms()
+        return self.gateway.chain.clock.wall_ms()
 
     @property
     def query(self) -> list[tuple[str, str]]:
         return list(self.request.query.items())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await self.call.backend.in_thread(work)
+        return await self.gateway.chain.in_thread(work)
 
     async def document(self) -> dict[str, Value]:
         """Reads the request body, which must be a small JSON object."""

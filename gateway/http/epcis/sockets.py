@@ -108,7 +108,7 @@ async def _send(
     query: Query,
     controls: Controls,
 ) -> None:
-    supply, clock = context.gateway.supply, context.gateway.submitter.clock
+    supply, clock = context.gateway.supply, context.gateway.chain.clock
     sent = supply.indexer.progress.settled
     if controls.initial_ms is not None:
         query, sent = query.since(controls.initial_ms), 0

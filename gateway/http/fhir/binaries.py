@@ -87,7 +87,7 @@ async def _create_resource(context: RequestContext) -> web.Response:
     destination = await _destination(context, resource)
     owner = destination.owner
     bare = without_server_elements(resource)
-    record = new_record_id(owner, context.gateway.submitter.random(16))
+    record = new_record_id(owner, context.gateway.chain.random(16))
     content = canonical(bare)
     async with context.gateway.record_index.being_written([record]):
         written = await context.gateway.writer.write(
@@ -132,7 +132,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     owner = destination.owner
     size = await _declared_size(context)
     head, tail = head_and_tail(media_type, rest)
-    record = new_record_id(owner, context.gateway.submitter.random(16))
+    record = new_record_id(owner, context.gateway.chain.random(16))
     key = await context.gateway.writer.key_for(owner, destination.category)
     uploaded = await _upload(context, record, key, (head, size, tail))
 
@@ -162,7 +162,7 @@ async def _declared_size(context: RequestContext) -> int:
             "http.content-length",
             fix="send a Content-Length header instead of a chunked body",
         )
-    parameters = await context.in_thread(context.gateway.submitter.parameters)
+    parameters = await context.in_thread(context.gateway.chain.parameters)
     whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
     if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
         raise problem(
@@ -199,19 +199,19 @@ async def _upload(
     """Encrypts the request body as it arrives, and writes it to the node's attachment store as the
     content of `record`. `key` is the category key. `parts` is (the Binary's JSON before the data,
     the body's size in bytes, the JSON after the data)."""
-    submitter, backend = context.gateway.submitter, context.call.backend
+    chain = context.gateway.chain
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
     data_key = DataKey(
-        content_id_of(key, submitter.network.chain_id, record, 1),
-        submitter.random(DEK_BYTES),
+        content_id_of(key, chain.network.chain_id, record, 1),
+        chain.random(DEK_BYTES),
         encode_label("Binary"),
     )
-    sealer = ContentSealer(content_size, data_key, key, submitter.random)
+    sealer = ContentSealer(content_size, data_key, key, chain.random)
     size = sealed_size(content_size)
     try:
         writer = await context.in_thread(
-            lambda: backend.attachments.writer(None, size, submitter.account)
+            lambda: chain.attachments.writer(None, size, chain.account)
         )
     except QuotaExceeded:
         raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
@@ -221,7 +221,7 @@ async def _upload(
         digest = await context.in_thread(lambda: _finish_upload(sealer, writer, tail))
     finally:
         await context.in_thread(writer.close)
-    backend.uploaded(digest, size)
+    chain.uploaded(digest, size)
     return _Uploaded(data_key, key, digest, size)
 
 
@@ -267,7 +267,7 @@ def _finish_upload(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes)
 async def _created(
     context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
 ) -> web.Response:
-    block = await context.in_thread(lambda: context.call.backend.store.block(height))
+    block = await context.in_thread(lambda: context.gateway.chain.block(height))
     assert block is not None, "a committed block is missing from the store"
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
@@ -298,7 +298,7 @@ async def read(context: RequestContext) -> web.StreamResponse:
     headers = version_headers(entry.version, entry.timestamp_ms)
     if entry.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    parts = BinaryParts(stream.chunks, context.call.backend)
+    parts = BinaryParts(stream.chunks, context.gateway.chain)
     await parts.open()
     if wants_resource(context.request, parts.media_type):
         chunks = parts.as_fhir(record_id(stream.record), entry)

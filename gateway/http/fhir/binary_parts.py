@@ -14,12 +14,12 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.fhir_json import Value, canonical, parse
+from gateway.core.chain import Chain
 from gateway.core.errors import Unreadable
 from gateway.fhir.meta import with_server_elements
 from gateway.fhir.names import source_of
 from gateway.repository.limits import DOCUMENT_BYTES_MAX
 from ledger.schema.record import RecordEntry
-from node.backend import Backend
 
 _DATA: Final = b'"data":"'
 _HEAD: Final = re.compile(rb'\{"contentType":"([ !#-\[\]-~]{1,255})",' + _DATA)
@@ -43,9 +43,9 @@ def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
 class BinaryParts:
     """Parses one streamed Binary. Call `open`, then either `as_bytes` or `as_fhir` once."""
 
-    def __init__(self, chunks: AsyncIterator[bytes], backend: Backend) -> None:
+    def __init__(self, chunks: AsyncIterator[bytes], chain: Chain) -> None:
         self._chunks = chunks
-        self._backend = backend
+        self._chain = chain
         self._members: Resource = {}
         """The Binary's JSON fields that have been parsed so far, except its streamed data."""
         self._first_data: bytes | None = None
@@ -69,7 +69,7 @@ class BinaryParts:
         """Yields the decoded data in chunks."""
         remainder = b""
         async for text in self._data():
-            decoded, remainder = await self._backend.in_thread(partial(_decoded, remainder + text))
+            decoded, remainder = await self._chain.in_thread(partial(_decoded, remainder + text))
             yield decoded
         if remainder:
             raise Unreadable("fhir.not_base64")
@@ -87,7 +87,7 @@ class BinaryParts:
         whole = with_server_elements(
             self._members, fhir_id, entry.version, entry.timestamp_ms, source
         )
-        yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
+        yield opening + (await self._chain.in_thread(lambda: canonical(whole)))[1:]
 
     async def _data(self) -> AsyncIterator[bytes]:
         """Yields the Binary's data as JSON-escaped base64, then parses the JSON fields after it."""
@@ -113,7 +113,7 @@ class BinaryParts:
             if len(text) > DOCUMENT_BYTES_MAX:
                 raise Unreadable("fhir.not_a_binary")
         try:
-            value = await self._backend.in_thread(lambda: parse(bytes(text)))
+            value = await self._chain.in_thread(lambda: parse(bytes(text)))
         except InvalidMessage as error:
             raise Unreadable(error.code) from None
         if not isinstance(value, dict) or value.get("resourceType") != "Binary":

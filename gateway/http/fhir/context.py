@@ -42,7 +42,7 @@ from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE
 from ledger.access.task_queries import joined_from
 from ledger.identity.persons import join_of, same_person
 from ledger.schema.fields import RESEARCH
-from ledger.state import StateReader, decoded
+from ledger.state import StateReader
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
 from node.backend import Busy
@@ -199,7 +199,7 @@ class RequestContext:
     @property
     def source(self) -> str:
         """The URI of this organization, which responses show as `meta.source` of a write."""
-        return source_of(self.gateway.submitter.member, self.requester.principal)
+        return source_of(self.gateway.chain.member, self.requester.principal)
 
     @property
     def path(self) -> str:
@@ -236,7 +236,7 @@ class RequestContext:
         return replace(self, omitted=OmittedRecords())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await self.call.backend.in_thread(work)
+        return await self.gateway.chain.in_thread(work)
 
     async def in_search_thread(self, work: Callable[[], T]) -> T:
         """Runs a search in a worker thread. Each caller may use only a few threads at a time."""
@@ -262,8 +262,7 @@ class RequestContext:
 
         def fetch() -> tuple[bytes, ...]:
             inventory = self.gateway.record_index.inventory
-            with self.call.backend.store.snapshot() as snapshot:
-                state = decoded(snapshot)
+            with self.gateway.chain.snapshot() as state:
                 ids = tuple(dict.fromkeys(one for it in patients for one in same_person(state, it)))
                 self.omitted.joined |= any(join_of(state, it) for it in ids)
                 earlier = {one for it in ids for one in joined_from(state, it)}
@@ -310,7 +309,7 @@ class RequestContext:
             self.omitted.undecided |= view.row_filter.incomplete
             # Research and apps need a consent even for this organization's own records.
             needs_consent = self.requester.purpose == RESEARCH or self.requester.is_app
-            own = b"" if needs_consent else self.gateway.submitter.owner
+            own = b"" if needs_consent else self.gateway.chain.owner
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
@@ -319,7 +318,7 @@ class RequestContext:
         same ids, so the ledger rejects the duplicates."""
         key = self.request.headers.get(IDEMPOTENCY_HEADER)
         if not key:
-            return self.gateway.submitter.random
+            return self.gateway.chain.random
         parts = (self.requester.principal.hex(), key, str(entry.index), owner.hex())
         named = ascii(parts).encode() + canonical(entry.resource)
         return seeded(hmac.digest(self.gateway.vault.derive_for_ids(b"repeats"), named, "sha256"))
@@ -333,8 +332,8 @@ class RequestContext:
         return decision is None or decision.permit
 
     def permissions(self, state: StateReader) -> Permissions:
-        submitter = self.gateway.submitter
-        return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
+        chain = self.gateway.chain
+        return Permissions(state, self.requester, chain.member, chain.next_block_ms())
 
     @property
     def warning_header(self) -> dict[str, str]:

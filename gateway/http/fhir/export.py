@@ -40,7 +40,7 @@ _RETRY: Final = {"Retry-After": "1"}
 
 async def start(context: RequestContext) -> web.Response:
     """Handles `Patient/$export` and `Group/{id}/$export` by GET or POST."""
-    requester, submitter = _requester(context), context.gateway.submitter
+    requester, chain = _requester(context), context.gateway.chain
     group = context.call.arguments.get("id")
     if group is not None and group not in GROUPS:
         text, fix = "this Group cannot be exported", f"export Group/{' or Group/'.join(GROUPS)}"
@@ -51,14 +51,14 @@ async def start(context: RequestContext) -> web.Response:
         raise problem(400, "export.format", text, "http._outputFormat", code="not-supported")
     secret = context.gateway.vault.derive_for_ids(b"research")
     job = Job(
-        submitter.random(16).hex(),
+        chain.random(16).hex(),
         requester,
         hmac.digest(secret, requester.principal, "sha256"),
         context.base + context.request.raw_path.partition("/R4")[2],
         GROUPS if group is None else (group,),
         _types(context, inputs.values.get("_type")),
         inputs.instant("_since"),
-        submitter.clock.wall_ms() + LIFETIME_MS,
+        chain.clock.wall_ms() + LIFETIME_MS,
     )
     if "_typeFilter" in inputs.values:  # Not an error, because some clients always send one.
         text = "_typeFilter is not supported and was ignored"
@@ -215,7 +215,7 @@ class _Files:
                 )
 
     def _encode(self, resources: Iterable[tuple[Listed, Resource]]) -> bytes:
-        state, lines = decoded(self._context.call.backend.store.state), []
+        state, lines = decoded(self._context.gateway.chain.state), []
         for line, resource in resources:
             value = self._resolved(resource)
             if self._job.requester.purpose == RESEARCH:

@@ -75,7 +75,7 @@ async def instance_history(context: RequestContext) -> Resource:
     reader = context.gateway.reader
 
     def fetch() -> tuple[range, int]:
-        with context.call.backend.store.snapshot() as state:
+        with context.gateway.chain.snapshot() as state:
             current = queries.record(state, record)
             if current is None:
                 raise errors.unknown()
@@ -119,7 +119,7 @@ async def type_history(context: RequestContext) -> Resource:
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position)
         context.omitted.changed = found.changed
-        with context.call.backend.store.snapshot() as state:
+        with context.gateway.chain.snapshot() as state:
             page = [
                 each
                 for each in found.versions
@@ -181,7 +181,7 @@ def _entry(
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:
         method, status = "DELETE", "204"
-    at_ms = _time(context.call.backend.store.state, version.record, version.version)
+    at_ms = _time(context.gateway.chain.state, version.record, version.version)
     response: Resource = {
         "status": status,
         "etag": etag(version.version),

@@ -103,7 +103,7 @@ class Inputs:
     def _binding(self) -> tuple[bytes, bytes, int, bytes]:
         gateway = self.context.gateway
         digest = sha256(self._url(None).encode()).digest()[:16]
-        now_ms = gateway.submitter.clock.wall_ms()
+        now_ms = gateway.chain.clock.wall_ms()
         return digest, gateway.vault.derive(PAGE_KEY), now_ms, requester_bytes(self.context)
 
 

@@ -155,7 +155,7 @@ async def patient_record(context: RequestContext, owner: bytes, *, own: bool = F
 
     def fetch() -> tuple[bytes, ...]:
         with record_index.view(context.requester) as view:
-            author = context.gateway.submitter.owner if own else None
+            author = context.gateway.chain.owner if own else None
             return view.written_by(author).everything(owner, None, ("Patient",))
 
     records = await context.in_search_thread(fetch)

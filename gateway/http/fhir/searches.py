@@ -118,7 +118,7 @@ async def search(
     context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Resource:
     """Runs the search in `pairs` of (parameter, value), and returns one page as a Bundle."""
-    now_ms = context.gateway.submitter.clock.wall_ms()
+    now_ms = context.gateway.chain.clock.wall_ms()
     query = await context.in_search_thread(lambda: _query(context, types, pairs))
     position = _position(context, query, now_ms)
     if query.type in LEDGER_TYPES:

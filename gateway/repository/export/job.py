@@ -66,7 +66,7 @@ async def run_job(gateway: Gateway, job: Job) -> None:
 
 class _Run:
     def __init__(self, gateway: Gateway, job: Job) -> None:
-        self._gateway, self._job, self._backend = gateway, job, gateway.submitter.backend
+        self._gateway, self._job, self._chain = gateway, job, gateway.chain
         self._since_ms = -1 if job.since_ms is None else job.since_ms
         self._waiting: list[bytes] = []
         """The patients who are still to be exported. The next one is at the end."""
@@ -79,12 +79,11 @@ class _Run:
 
     async def run(self) -> None:
         await self._confirm_current()
-        tip = self._backend.store.tip()
-        assert tip is not None, "the store has no genesis block"
-        self._job.at_ms = tip.header.timestamp_ms
+        tip = self._chain.tip()
+        self._job.at_ms = tip.timestamp_ms
         while "registered" in self._job.groups and not await self._is_indexed():
             self._job.progress = "waiting for the record index"
-        await self._backend.in_thread(self._select)
+        await self._chain.in_thread(self._select)
         total, reader = len(self._waiting), self._gateway.reader
         while self._waiting:
             await self._confirm_current()
@@ -94,12 +93,12 @@ class _Run:
                 self._omit(line, error)
             await self._sort(listed)
         done: set[bytes] = set()
-        while records := await self._backend.in_thread(lambda: sorted(self._shared - done)):
+        while records := await self._chain.in_thread(lambda: sorted(self._shared - done)):
             done.update(records)
-            await self._sort(await self._backend.in_thread(partial(self._current, records)))
+            await self._sort(await self._chain.in_thread(partial(self._current, records)))
 
     async def _confirm_current(self) -> None:
-        while not await self._backend.confirm_current():
+        while not await self._chain.confirm_current():
             self._job.progress = "waiting for a quorum"
             await asyncio.sleep(RETRY_S)
 
@@ -123,7 +122,7 @@ class _Run:
                 if first is not None and first.timestamp_ms > self._since_ms:
                     self._new.add(owner_of(record))
             if "consenting" in job.groups:
-                grantees = (self._gateway.submitter.owner, job.requester.principal)
+                grantees = (self._gateway.chain.owner, job.requester.principal)
                 keys = (key for key, _ in ACTIVE_CONSENTS.scan(state))
                 patients = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
             self._waiting = sorted(patients | job.registered, reverse=True)
@@ -165,7 +164,7 @@ class _Run:
         return plans if is_changed else []
 
     def _current(self, records: Sequence[bytes]) -> list[Listed]:
-        entries = ((each, queries.record(self._backend.store.state, each)) for each in records)
+        entries = ((each, queries.record(self._chain.state, each)) for each in records)
         return [
             Listed(record, entry.version, b"")
             for record, entry in entries
@@ -174,12 +173,12 @@ class _Run:
 
     async def _sort(self, listed: list[Listed]) -> None:
         job = self._job
-        await self._backend.in_thread(lambda: listed.sort(key=lambda it: job.rank(it.record)))
+        await self._chain.in_thread(lambda: listed.sort(key=lambda it: job.rank(it.record)))
         while listed:
             count, outcomes = await self._gateway.reader.reopen(
                 job.requester, listed, partial(is_included, job)
             )
-            await self._backend.in_thread(partial(self._file_all, outcomes))
+            await self._chain.in_thread(partial(self._file_all, outcomes))
             del listed[:count]
 
     def _file_all(self, outcomes: dict[Listed, Opened | ReadError]) -> None:
@@ -199,16 +198,14 @@ class _Run:
         if kind not in SUPPORTED or is_ledgers(resource) or (is_public and kind == "Patient"):
             raise Unreadable("fhir.not_a_resource")
         if not is_deleted:
-            is_own = opened.name.author == self._gateway.submitter.owner
+            is_own = opened.name.author == self._gateway.chain.owner
             if kind == "Patient" and (is_own or owner not in job.patients):
                 job.patients[owner] = line.record
             if not (is_public or owner in self._new or opened.entry.timestamp_ms > self._since_ms):
                 return
             named = (bytes.fromhex(it.decode()) for it in _RECORD_ID.findall(opened.content))
             public = {it for it in named if owner_of(it) in self._organizations} - self._shared
-            self._shared.update(
-                it for it in public if queries.record(self._backend.store.state, it)
-            )
+            self._shared.update(it for it in public if queries.record(self._chain.state, it))
         if kind in job.types:
             self._add(job.files.setdefault(DELETED if is_deleted else kind, File()), line)
 

@@ -88,7 +88,7 @@ async def _patient(context: RequestContext) -> bytes:
         partial(parse_search, context, "Patient", [("identifier", number)])
     )
     found = (await find(context, query, None)).found
-    state = decoded(context.call.backend.store.state)
+    state = decoded(context.gateway.chain.state)
     owners = await context.in_thread(
         lambda: {survivor(state, owner_of(it)) for it in found.matches}
     )
@@ -136,7 +136,7 @@ def _referenced(
 ) -> list[bytes]:
     """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
     refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
-    state = decoded(context.call.backend.store.state)
+    state = decoded(context.gateway.chain.state)
     found = (relative(it) for each in entries.values() for _, it in references(resource_of(each)))
     named = (to_record(each[1]) for each in found if each and each[0] in SHAREABLE_TYPES)
     return [
@@ -164,13 +164,13 @@ def _document(
     entries: Mapping[bytes, Opened],
     selected: _Selection,
 ) -> Resource:
-    submitter = context.gateway.submitter
-    state = decoded(submitter.backend.store.state)
+    chain = context.gateway.chain
+    state = decoded(chain.state)
     person = survivor(state, persons[0])
 
     def preference(patient: Opened) -> tuple[bool, ...]:
         author = patient.entry.organization
-        return author is not None, owner_of(patient.record) == person, author == submitter.member
+        return author is not None, owner_of(patient.record) == person, author == chain.member
 
     subject = sorted(patients, key=preference, reverse=True)[:1]
     unnamed: Resource = {
@@ -193,5 +193,5 @@ def _document(
         sections,
         any(each.name.category in restricted for each in (*subject, *entries.values())),
     )
-    author, unique = Parties(state).member(submitter.member), submitter.random(16)
-    return content.document(author, submitter.clock.wall_ms(), UUID(bytes=unique, version=4))
+    author, unique = Parties(state).member(chain.member), chain.random(16)
+    return content.document(author, chain.clock.wall_ms(), UUID(bytes=unique, version=4))

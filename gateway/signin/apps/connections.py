@@ -21,8 +21,8 @@ from typing import Final
 import msgspec
 
 from client.files import write_atomically
+from gateway.core.chain import Chain
 from gateway.core.operator_file import OperatorFile
-from gateway.core.chain import Submitter
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.signin.apps.registry import read_apps
 from ledger import queries
@@ -31,7 +31,6 @@ from ledger.identity.proxies import covers, is_active
 from ledger.ids import grantee_of, owner_of
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.consent import APPOINTMENT, CONSENT
-from ledger.state import decoded
 from node.api.auth.apps import OFFLINE_SCOPE, Approval
 from node.operator.directory import APPS_FILE
 
@@ -71,11 +70,11 @@ class Connections:
     """Stores the connections between patients and apps, one for each consent. Methods block, and
     raise `DatabaseProblem`."""
 
-    def __init__(self, database: Database, submitter: Submitter, directory: Path) -> None:
+    def __init__(self, database: Database, chain: Chain, directory: Path) -> None:
         database.declare(SCHEMA)
         self._database = database
         self._keys = database.keys
-        self._submitter = submitter
+        self._chain = chain
         self._count_path, self._count_lock = directory / "app-changes", Lock()
         self._count = 0
         with suppress(OSError, ValueError):
@@ -86,7 +85,7 @@ class Connections:
         """Connects the app that a patient has approved, and returns its OAuth authorization code.
         `challenge` is the app's PKCE code challenge. Any earlier connection under the same consent
         ends. Returns None if the approval is no longer valid."""
-        code = Code(redirect_uri, challenge, self._submitter.clock.wall_ms() + CODE_LIFE_MS)
+        code = Code(redirect_uri, challenge, self._chain.clock.wall_ms() + CODE_LIFE_MS)
         # Checked inside the transaction, so that an erasure cannot miss the new row.
         with self._changing() as rows:
             if not self._is_valid(approval):
@@ -168,17 +167,16 @@ class Connections:
             return form.get("client_id", client_id) == client_id
         challenge = urlsafe_b64encode(_digest(form.get("code_verifier", ""))).decode().rstrip("=")
         sent = form.get("client_id"), form.get("redirect_uri"), challenge
-        is_fresh = self._submitter.clock.wall_ms() < code.expires_ms
+        is_fresh = self._chain.clock.wall_ms() < code.expires_ms
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
 
     def _is_valid(self, approval: Approval) -> bool:
         """Returns whether a patient's approval of an app still holds: the app is in `apps.toml`,
         the consent is active, and the patient or proxy who granted it has the same key and may
         still read the records that it covers."""
-        consent, person, at_ms = approval.consent, approval.person, self._submitter.next_block_ms()
+        consent, person, at_ms = approval.consent, approval.person, self._chain.next_block_ms()
         patient = owner_of(consent)
-        with self._submitter.backend.store.snapshot() as snapshot:
-            state = decoded(snapshot)
+        with self._chain.snapshot() as state:
             entry, appointment = (
                 CONSENT.get(state, consent),
                 APPOINTMENT.get(state, patient, person),

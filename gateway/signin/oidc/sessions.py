@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
 from ledger import queries
@@ -67,21 +67,21 @@ class StaffSessions:
     Runs in the event loop, and propagates errors from the identity provider and the ledger."""
 
     def __init__(
-        self, settings: OidcSettings, submitter: Submitter, names: StaffNames, id_key: bytes
+        self, settings: OidcSettings, chain: Chain, names: StaffNames, id_key: bytes
     ) -> None:
         self.issuer = settings.issuer
-        self._provider = Provider(settings, lambda: submitter.clock.wall_ms() / 1_000)
-        self._submitter = submitter
+        self._provider = Provider(settings, lambda: chain.clock.wall_ms() / 1_000)
+        self._chain = chain
         self._names = names
         self._id_key = id_key
-        self._ticket_key = submitter.random(32)
+        self._ticket_key = chain.random(32)
         self._sessions: FairTable[bytes, bytes, _Session] = FairTable(SESSIONS_MAX)
 
     async def begin(self, redirect: str) -> tuple[str, bytes]:
         """Returns the provider's sign-in URL, and a secret ticket that the browser must present
         after the provider sends it back to the URL `redirect`."""
-        now_ms = self._submitter.clock.wall_ms()
-        ticket = now_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
+        now_ms = self._chain.clock.wall_ms()
+        ticket = now_ms.to_bytes(_TIME_BYTES) + self._chain.random(SECRET_BYTES - _TIME_BYTES)
         return await self._provider.authorization_url(
             redirect, *self._derive_secrets(ticket)
         ), ticket
@@ -93,7 +93,7 @@ class StaffSessions:
         it returned, and `state` and `code` come from the identity provider. Returns the token and
         user of a new staff session that will sign with `signing_key`. Raises `NotAccepted` if the
         sign-in fails, or `NoRole` if the user has no staff role."""
-        now_ms = self._submitter.clock.wall_ms()
+        now_ms = self._chain.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
         begun_ms = int.from_bytes(ticket[:_TIME_BYTES])
@@ -103,7 +103,7 @@ class StaffSessions:
         if not person.kinds:
             raise NoRole
         owner = self._id(person.subject)
-        token = owner + self._submitter.random(SECRET_BYTES - _ID_BYTES)
+        token = owner + self._chain.random(SECRET_BYTES - _ID_BYTES)
         self._evict(owner, now_ms)
         self._sessions.put(*_table_key(token), _Session(person, signing_key, now_ms + SESSION_MS))
         return token, person
@@ -113,11 +113,11 @@ class StaffSessions:
         Raises `NotAccepted` if the session has ended, or `NoRole` if the user lacks the role `kind`
         or the session has used another role."""
         async with self._session(token).changing:
-            session, submitter = self._session(token), self._submitter
+            session, chain = self._session(token), self._chain
             # Requests that cannot succeed must not reach the provider, which all staff share.
             if kind not in session.person.kinds or (session.lease and session.lease.kind != kind):
                 raise NoRole
-            subject, in_thread = session.person.subject, submitter.backend.in_thread
+            subject, in_thread = session.person.subject, chain.in_thread
             principal = await in_thread(lambda: self._principal(subject, kind))
             # Reuse a recent lease, so that frequent renewals cannot flood the chain.
             if await self._remaining_ms(principal, session.signing_key) < LEASE_MS // 2:
@@ -133,19 +133,17 @@ class StaffSessions:
             async with session.changing:
                 last = session.lease
                 if last and await self._remaining_ms(last.principal, last.signing_key):
-                    await self._submitter.commit_actions(replace(last, valid_until_ms=0))
+                    await self._chain.commit_actions(replace(last, valid_until_ms=0))
 
     def usage(self) -> Usage:
         used = len(self._sessions)
         return Usage("staff sessions", Producer.CALLERS, used, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
-        backend, service = self._submitter.backend, self._submitter.wallet.principal
-        await backend.in_thread(
-            lambda: check_delegated(decoded(backend.store.state), service, kind)
-        )
+        chain, service = self._chain, self._chain.wallet.principal
+        await chain.in_thread(lambda: check_delegated(decoded(chain.state), service, kind))
         # Start the lease before contacting the provider, so that a delay cannot extend it.
-        until_ms = self._submitter.next_block_ms() + LEASE_MS
+        until_ms = self._chain.next_block_ms() + LEASE_MS
         try:
             session.person = await self._provider.refresh(session.person)
         except NotAccepted:
@@ -155,27 +153,27 @@ class StaffSessions:
             raise NoRole
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
-            await self._submitter.backend.in_thread(lambda: self._names.keep(principal, name))
+            await self._chain.in_thread(lambda: self._names.keep(principal, name))
         before = session.lease
         session.lease = KeyLease(principal, kind, session.signing_key, until_ms)
         try:
-            await self._submitter.commit_actions(session.lease)
+            await self._chain.commit_actions(session.lease)
         except Rejected:
             session.lease = before
             raise
 
     async def _remaining_ms(self, principal: bytes, signing_key: bytes) -> int:
         """Returns how many more milliseconds the ledger will accept `signing_key`."""
-        backend = self._submitter.backend
-        entry = await backend.in_thread(lambda: queries.principal(backend.store.state, principal))
+        chain = self._chain
+        entry = await chain.in_thread(lambda: queries.principal(chain.state, principal))
         for key in entry.signing_keys if entry else ():
             if key.public_key == signing_key:
-                return max(0, (key.valid_until_ms or 0) - self._submitter.next_block_ms())
+                return max(0, (key.valid_until_ms or 0) - self._chain.next_block_ms())
         return 0
 
     def _session(self, token: bytes) -> _Session:
         session = self._sessions.get(*_table_key(token))
-        if session is None or session.ends_ms <= self._submitter.clock.wall_ms():
+        if session is None or session.ends_ms <= self._chain.clock.wall_ms():
             raise NotAccepted
         return session
 
@@ -195,8 +193,8 @@ class StaffSessions:
         transaction and enroll it first."""
 
         def is_usable(candidate: bytes) -> bool:
-            entry = queries.principal(self._submitter.backend.store.state, candidate)
-            return entry is None or may_lease(entry, self._submitter.member, kind)
+            entry = queries.principal(self._chain.state, candidate)
+            return entry is None or may_lease(entry, self._chain.member, kind)
 
         return next(filter(is_usable, (self._id(subject, kind, attempt) for attempt in count())))
 

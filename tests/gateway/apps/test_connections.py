@@ -242,7 +242,7 @@ async def test_a_proxys_connection_covers_only_what_the_proxy_may_read(
         return True
 
     # The node learns of the revocation only when it asks the other validators.
-    monkeypatch.setattr(harness.a.solo, "confirm_current", catch_up)
+    monkeypatch.setattr(harness.a.gateway.chain, "confirm_current", catch_up)
     assert await status(app, his) == 401
     allowed = await harness.a.get("/metadata", who=None, headers={"Origin": ORIGIN, **bearer(hers)})
     assert allowed.headers["Access-Control-Allow-Origin"] == ORIGIN

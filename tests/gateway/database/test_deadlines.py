@@ -10,7 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from gateway.database import Database, DatabaseProblem, Keys, Rows, engines, retry
+from gateway.core import retry
+from gateway.database import Database, DatabaseProblem, Keys, Rows, engines
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from tests.support.databases import KEY, server

@@ -15,8 +15,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from client.builder import Provision
-from gateway.core import follower, index_status
-from gateway.database import DatabaseProblem, retry
+from gateway.core import follower, index_status, retry
+from gateway.database import DatabaseProblem
 from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
@@ -283,7 +283,7 @@ async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> N
     anna, harness = await with_keys(ward), ward.harness
     await ward.accept(oru(1, pid(), "O1", secret=True, K="1"))
     builder = harness.builder(harness.wallet(anna))
-    builder.grant_consent(anna, harness.a.gateway.submitter.owner, Provision("deny"))
+    builder.grant_consent(anna, harness.a.gateway.chain.owner, Provision("deny"))
     await harness.finish(builder)
     await ward.accept(oru(2, pid(), "O1", K="2"), adt("A01", 3, pid(name="Bell^Anna"), "V1"))
     assert (await values(ward), ward.accesses) == (["2"], 0)
@@ -297,7 +297,7 @@ async def test_answer_does_not_confirm_a_guess_that_the_hospital_may_not_read(
     anna, harness = await with_keys(ward), ward.harness
     await ward.accept(oru(1, pid(), "O1", HIV="positive"))
     builder = harness.builder(harness.wallet(anna))
-    builder.grant_consent(anna, harness.a.gateway.submitter.owner, Provision("deny"))
+    builder.grant_consent(anna, harness.a.gateway.chain.owner, Provision("deny"))
     await harness.finish(builder)
     monkeypatch.setattr(decision, "has_duty_to_treat", lambda *_: False)
     wrong, right = [await ward.send(oru(2, pid(), "O1", HIV=it)) for it in ("negative", "positive")]
@@ -695,7 +695,7 @@ async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward
     history, admission = ward.harness.a.gateway.message_history, adt("A01", 1, pid(), "V1")
     first, second = (history.mark_for(history.hash_of(ADT.name, admission)) for _ in range(2))
     assert {first.mark[:16], first.mark[16:]}.isdisjoint((second.mark[:16], second.mark[16:]))
-    await ward.harness.b.gateway.submitter.commit_actions(first)
+    await ward.harness.b.gateway.chain.commit_actions(first)
     await ward.accept(admission)
     assert len(ward.versions()) == 2
 

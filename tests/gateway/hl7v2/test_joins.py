@@ -26,7 +26,7 @@ async def complete_join(ward: Ward) -> bytes:
     assert harness.b.gateway.wallets is not None
     wallet = load_wallet(harness.b.gateway.wallets.path(card), SECRET)
     builder = harness.builder(wallet)
-    builder.grant_consent(card, harness.a.gateway.submitter.owner, Provision())
+    builder.grant_consent(card, harness.a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     pair = {"patient": guest.hex(), "into": card.hex()}
     change = (await repair(harness, "join", pair)).document["change"]

@@ -16,8 +16,8 @@ from unittest.mock import Mock
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gateway.core import follower
-from gateway.database import DatabaseProblem, retry
+from gateway.core import follower, retry
+from gateway.database import DatabaseProblem
 from gateway.hl7v2 import mllp
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.message import MESSAGE_BYTES_MAX, Message, Problem, Rejected, parse

@@ -60,7 +60,7 @@ class Table:
         target = patient_queries.target(state, record)
         assert target is not None
         actor = Actor(wallet.principal, wallet.organization)
-        at_ms = self.harness.a.gateway.submitter.next_block_ms()
+        at_ms = self.harness.a.gateway.chain.next_block_ms()
         return patient_queries.decision(state, actor, target, purpose, at_ms)
 
     def is_permitted(self, person: Person, record: bytes, purpose: Purpose) -> bool:

@@ -18,7 +18,7 @@ from client.builder import Provision, TransactionBuilder
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.core.chain import Submitter
+from gateway.core.chain import Chain
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
@@ -196,7 +196,7 @@ class Harness:
         """Grants hospital B a consent from `patient`, and returns its id."""
         builder = self.builder(patient)
         consent = builder.grant_consent(
-            patient.principal, self.b.gateway.submitter.owner, Provision(**provision)
+            patient.principal, self.b.gateway.chain.owner, Provision(**provision)
         )
         await self.finish(builder)
         return consent
@@ -320,21 +320,21 @@ def open_gateway(
 ) -> Gateway:
     """Opens the gateway, reusing the files from its previous run."""
     wallet = hospitals.staff[member]["service"]
-    submitter = Submitter(backend, wallet, hospitals.random, WallClock(backend.clock))
+    chain = Chain(backend, wallet, hospitals.random, WallClock(backend.clock))
     folder = path / member / "gateway"
     folder.mkdir(parents=True, exist_ok=True)
-    vault = Vault(new_database(engine, folder), submitter.owner)
+    vault = Vault(new_database(engine, folder), chain.owner)
     log = RecordingLog(folder, vault.derive(b"local log"))
-    wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
+    wallets = DemoWallets(path / member / "patients", SECRET, chain.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)
     return Gateway(
-        submitter,
+        chain,
         vault,
         log,
         wallets,
         folder,
         settings,
-        update_service_wallet=lambda change: change(submitter.wallet),
+        update_service_wallet=lambda change: change(chain.wallet),
     )
 
 

@@ -217,7 +217,7 @@ async def test_ledger_resources_require_a_care_relationship(
     builder = harness.builder(harness.wallet(ann[:16]))
     builder.grant_consent(ann[:16], organization_owner("wholesaler"), Provision("deny"))
     await harness.finish(builder)
-    state, at_ms = harness.solo.store.state, harness.a.gateway.submitter.next_block_ms()
+    state, at_ms = harness.solo.store.state, harness.a.gateway.chain.next_block_ms()
     permitted_callers = set()
     for name, owner in (("Liz", table.liz), ("Ann", ann[:16])):
         about = f"patient={owner.hex()}"

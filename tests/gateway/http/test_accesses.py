@@ -50,17 +50,17 @@ async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.Monk
 async def test_lists_activations_and_recoveries_with_their_signer(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, random_bytes)
+    chain, phone = harness.a.gateway.chain, new_wallet("patient", None, random_bytes)
     signer, keys = harness.a.staff["clinician"].principal, card(phone)
     monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
-    builder = submitter.builder()
-    builder.register_without_keys(keys.id, submitter.recipient)
+    builder = chain.builder()
+    builder.register_without_keys(keys.id, chain.recipient)
     first, second = sorted(builder.new_case(keys.id) for _ in range(2))
     builder.add(PatientActivate(first, signer, keys.signing_key, keys.encryption_key))
     builder.approve_change(first, harness.a.staff["auditor"])
     builder.add(RecoveryOpen(second, signer, keys.signing_key, keys.encryption_key))
     builder.approve_by(keys.id, phone.signing_key)
-    await submitter.commit(builder)
+    await chain.commit(builder)
 
     async def listed(query: str, at: Hospital = harness.a) -> Any:
         return (await at.get(f"{at.runner.url}{CHANGES}?{query}", who="auditor")).document

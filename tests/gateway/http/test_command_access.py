@@ -180,7 +180,7 @@ async def check_listing(
         for person in people:
             table.new_accesses()
             outcome = await desk.run(person, *command.split(), *given)
-            at_ms = table.harness.a.gateway.submitter.next_block_ms()
+            at_ms = table.harness.a.gateway.chain.next_block_ms()
             known = person.kind in {"patient", "administrator", "service"} or may_know_of(
                 state, person.wallet.principal, table.liz, at_ms
             )

@@ -25,14 +25,14 @@ DETAILS = (f"identifier={NUMBER}", "family=Newname", "given=Anna&{0}family=Newna
 
 async def change(harness: Harness, action: Any, first: str, second: str, *more: Any) -> None:
     """Merges or separates two patients, with every approval."""
-    submitter, staff = harness.a.gateway.submitter, harness.a.staff
-    builder, pseudonyms = submitter.builder(), [bytes.fromhex(owner(it)) for it in (first, second)]
+    chain, staff = harness.a.gateway.chain, harness.a.staff
+    builder, pseudonyms = chain.builder(), [bytes.fromhex(owner(it)) for it in (first, second)]
     case = builder.new_case(pseudonyms[0])
     builder.add(action(case, staff["clinician"].principal, pseudonyms[1], *more))
     builder.approve_change(case, staff["auditor"])
     for each in map(harness.wallet, pseudonyms):
         builder.approve_by(each.principal, each.signing_key)
-    await submitter.commit(builder)
+    await chain.commit(builder)
 
 
 async def two_patients(harness: Harness) -> tuple[str, str]:
@@ -78,7 +78,7 @@ async def test_every_way_follows_a_merge_to_what_another_hospital_wrote(
     old, new = await two_patients(harness)
     for wallet in (harness.wallet(bytes.fromhex(owner(each))) for each in (old, new)):
         builder = harness.builder(wallet)
-        builder.grant_consent(wallet.principal, harness.a.gateway.submitter.owner, Provision())
+        builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision())
         await harness.finish(builder)
     await change(harness, PatientMerge, old, new)
     visit = (await harness.b.post("/Encounter", about("Encounter", to(owner_of(old))))).document
@@ -214,7 +214,7 @@ async def test_requests_examine_only_the_records_that_they_return(
     await write(harness, about("AllergyIntolerance", to(liz)))
     assert (await harness.b.get(search)).document["total"] == 1
     # So is a record whose block has left the node's memory.
-    monkeypatch.setattr(harness.b.solo, "fresh", lambda _: None)
+    monkeypatch.setattr(harness.b.gateway.chain, "fresh", lambda _: None)
     await write(harness, about("AllergyIntolerance", to(liz)))
     assert (await harness.b.get(search)).document["total"] == 2
 
@@ -302,7 +302,7 @@ async def test_other_references_to_a_patient_follow_a_merge(harness: Harness) ->
     old, new = await two_patients(harness)
     wallet = harness.wallet(bytes.fromhex(owner(old)))
     builder = harness.builder(wallet)
-    builder.grant_consent(wallet.principal, harness.a.gateway.submitter.owner, Provision())
+    builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     await change(harness, PatientMerge, old, new)
     paths = [f"/Observation?{name}={it}" for name in ("performer", "focus") for it in (new, old)]

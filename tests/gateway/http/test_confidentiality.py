@@ -18,7 +18,7 @@ async def test_suspended_member_opens_neither_records_nor_notes(harness: Harness
     pseudonym, liz = await harness.liz()
     await harness.grant(liz)
     builder = harness.builder(harness.a.staff["clinician"])
-    reason = builder.note("unconscious", pseudonym, (harness.b.gateway.submitter.recipient,))
+    reason = builder.note("unconscious", pseudonym, (harness.b.gateway.chain.recipient,))
     builder.open_emergency(pseudonym, reason)
     await harness.finish(builder)
     url = f"{harness.b.runner.url}/v1/patients/{pseudonym.hex()}/notes/{reason.hex()}"

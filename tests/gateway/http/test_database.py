@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 
-from gateway.core import follower, index_status
-from gateway.database import Database, DatabaseProblem, retry
+from gateway.core import follower, index_status, retry
+from gateway.core.chain import Chain
+from gateway.database import Database, DatabaseProblem
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from gateway.index.record_index_follower import RecordIndexUpdater
@@ -194,10 +195,11 @@ async def test_node_that_also_lost_its_chain_never_serves_a_partial_index(
         monkeypatch.setattr(consumer, "consume", lambda *_: asyncio.Event().wait())
     async with AsyncExitStack() as running:
         with monkeypatch.context() as fetching:
-            fetching.setattr(type(harness.solo), "can_commit", lambda _: False)
-            fetching.setattr(index_status, "tip_height", lambda _: 0)
+            harness.solo.is_ready = False
+            fetching.setattr(Chain, "tip", lambda chain: chain.header(0))
             harness.a = await running.enter_async_context(again(harness, tmp_path))
             await harness.a.gateway.index_status.wait_until_current()
+        harness.solo.is_ready = harness.a.solo.is_ready = True
         monkeypatch.setattr(index_status, "WAIT_S", 0.1)
         for reply in (
             await harness.a.get("/Patient?given=Anna"),

@@ -260,7 +260,7 @@ async def test_further_types_are_stored_searched_and_contained(harness: Harness)
     slot |= dict.fromkeys(("start", "end"), "2020-02-03T10:00:00Z")
     room = about("Schedule", to(entry(0)))
     shared = await write(harness, {"resourceType": "Location"}, room, slot, form)
-    assert set(map(owner, shared)) == {harness.a.gateway.submitter.owner.hex()}
+    assert set(map(owner, shared)) == {harness.a.gateway.chain.owner.hex()}
     reply = await harness.a.post("", transaction(form, about("Schedule", to(liz)), slot))
     assert (reply.status, reply.reason) == (400, "bundle.no_patient"), "the Slot would be public"
 
@@ -341,7 +341,7 @@ async def test_organization_record_can_contain_whatever_names_no_patient(harness
     mapping = {"resourceType": "ConceptMap", "status": "active"}
     allowed = (library, mapping, provenance("#"), collection(library))
     shared = await write(harness, *(containing(form, each) for each in allowed))
-    assert set(map(owner, shared)) == {harness.a.gateway.submitter.owner.hex()}
+    assert set(map(owner, shared)) == {harness.a.gateway.chain.owner.hex()}
     for named in (
         patient("Nobody"),
         {"resourceType": "Person", "name": [{"family": "Liz"}]},
@@ -387,8 +387,8 @@ async def test_own_advance_directive_is_found_without_a_quorum(
     await harness.grant(wallet)
     assert order in await listed(harness.b, search)
     for side in (harness.a, harness.b):
-        monkeypatch.setattr(side.solo, "confirm_current", AsyncMock(return_value=False))
-        monkeypatch.setattr(side.solo, "can_commit", lambda: False)
+        monkeypatch.setattr(side.gateway.chain, "confirm_current", AsyncMock(return_value=False))
+        monkeypatch.setattr(side.gateway.chain, "can_commit", lambda: False)
     for who in ("clinician", "service"):
         assert (await harness.a.get(f"/{order}", who=who)).status == 200
         reply = await harness.a.get(search, who=who)

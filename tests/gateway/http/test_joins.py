@@ -107,7 +107,7 @@ async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -
     path = f"/Patient/{card.hex()}/$everything"
     assert (await harness.a.get(path)).document["total"] == 2
     builder = harness.builder(wallet)
-    builder.grant_consent(card, harness.a.gateway.submitter.owner, Provision())
+    builder.grant_consent(card, harness.a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     assert (await harness.a.get(path)).document["total"] == 8
 
@@ -294,7 +294,7 @@ async def test_proxy_and_erasure_reach_what_was_written_under_both_pseudonyms(
 
     assert await results(harness.a, card) == []
     builder = harness.builder(proxy)
-    builder.grant_consent(card, harness.a.gateway.submitter.owner, Provision())
+    builder.grant_consent(card, harness.a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     assert await results(harness.a, card) == ["earlier", "late"]
 

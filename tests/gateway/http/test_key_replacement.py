@@ -136,7 +136,7 @@ async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
     assert not harness.b.gateway.document()["keys"]["has_service_key"]
     assert "gateway.service_key" in [each.code for each in harness.b.gateway.warnings()]
     await desk.ok("principal rotate-key --gateway --as administrator")
-    assert is_current(harness, harness.b.gateway.submitter.wallet)
+    assert is_current(harness, harness.b.gateway.chain.wallet)
     await harness.b.gateway.writer.put(stolen.author, b"{}")
 
 
@@ -145,9 +145,9 @@ async def test_gateway_adopts_its_new_keys_automatically(harness: Harness) -> No
     await harness.b.gateway.service_keys.prepare_service_keys()
     rotation = KeyRotate(new.id, new.signing_key, new.encryption_key, 0)
     await harness.submit(harness.b.staff["administrator"], rotation)
-    assert card(harness.b.gateway.submitter.builder().sender) == new
+    assert card(harness.b.gateway.chain.builder().sender) == new
     await harness.settled()
-    assert card(harness.b.gateway.submitter.wallet) == new
+    assert card(harness.b.gateway.chain.wallet) == new
 
 
 def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
@@ -188,7 +188,7 @@ async def test_old_organization_key_opens_nothing_written_later(
         records = [
             (await gateway.writer.put(owner, about_liz)).outcome
             for gateway in (harness.a.gateway, harness.b.gateway)
-            for owner in (liz, gateway.submitter.owner)
+            for owner in (liz, gateway.chain.owner)
         ]
         await read(records)
         return records
@@ -197,13 +197,13 @@ async def test_old_organization_key_opens_nothing_written_later(
     await desk.ok("consortium organization rotate-key --as administrator")
     later = await write()
     assert [opens(harness, stolen, each) for each in earlier + later] == [True] * 4 + [False] * 4
-    assert all(opens(harness, harness.b.gateway.submitter.wallet, each) for each in earlier + later)
+    assert all(opens(harness, harness.b.gateway.chain.wallet, each) for each in earlier + later)
     await read(earlier)
     assert (
         "rekey_too_soon"
         in (await desk.run("consortium organization rotate-key --as administrator")).err
     )
-    assert harness.b.gateway.submitter.wallet.organization_keys[1:] == stolen.organization_keys
+    assert harness.b.gateway.chain.wallet.organization_keys[1:] == stolen.organization_keys
     assert harness.b.gateway.document()["keys"]["overlap"]
     harness.clock.now_s += 3_601
     assert not harness.b.gateway.document()["keys"]["overlap"]

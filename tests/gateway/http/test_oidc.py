@@ -175,7 +175,7 @@ async def test_privacy_officer_without_a_wallet_reads_sealed_notes(
 ) -> None:
     liz, _ = await harness.liz()
     builder = harness.builder(harness.b.staff["clinician"])
-    note = builder.note("unconscious", liz, (harness.a.gateway.submitter.recipient,))
+    note = builder.note("unconscious", liz, (harness.a.gateway.chain.recipient,))
     builder.add(AccessRequest(liz + random_bytes(16), ("TREAT",), (), None, note))
     await harness.finish(builder)
     provider.accounts["ada"]["realm"] = {"roles": "privacy"}

@@ -33,7 +33,7 @@ async def harness(hospitals: Hospitals, tmp_path: Path, engine: str) -> AsyncIte
 async def put_directly(harness: Harness, pseudonym: bytes, *contents: bytes) -> list[bytes]:
     """Writes as hospital A while bypassing its gateway, which would validate the content."""
     builder = harness.builder(harness.a.staff["service"])
-    recipients = (recipient(harness.wallet(pseudonym)), harness.a.gateway.submitter.recipient)
+    recipients = (recipient(harness.wallet(pseudonym)), harness.a.gateway.chain.recipient)
     key = builder.open_category(pseudonym, recipients)
     records = [builder.put(each, key) for each in contents]
     await harness.finish(builder)

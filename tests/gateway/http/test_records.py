@@ -94,7 +94,7 @@ async def test_privacy_officer_reads_an_emergency_reason_sealed_to_their_hospita
 ) -> None:
     pseudonym, liz = await harness.liz()
     builder = harness.builder(harness.b.staff["clinician"])
-    readers = (recipient(liz), harness.a.gateway.submitter.recipient)
+    readers = (recipient(liz), harness.a.gateway.chain.recipient)
     reason = builder.note("unconscious", pseudonym, readers)
     builder.open_emergency(pseudonym, reason)
     await harness.finish(builder)
@@ -134,7 +134,7 @@ async def test_clinician_without_keys_proposes_a_plan_and_reads_the_question(
     assert "extension" in (await harness.a.get(f"/CarePlan/{record}")).document
 
     builder = harness.builder(liz)
-    readers = [each.gateway.submitter.recipient for each in (harness.a, harness.b)]
+    readers = [each.gateway.chain.recipient for each in (harness.a, harness.b)]
     question = builder.note("How often?", pseudonym, readers)
     builder.add(CarePlanRespond(case, 1, "ask", question))
     await harness.finish(builder)

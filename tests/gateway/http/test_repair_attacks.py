@@ -237,7 +237,7 @@ async def test_emergency_shows_the_allergies_of_all_merged_ids(
     await repaired(harness, "merge", {"patient": ids[0], "into": ids[1]})
     patient, clinician = bytes.fromhex(ids[scanned]), harness.b.staff["clinician"]
     builder = harness.builder(clinician)
-    note = builder.note("unconscious", patient, (harness.b.gateway.submitter.recipient,))
+    note = builder.note("unconscious", patient, (harness.b.gateway.chain.recipient,))
     emergency = builder.open_emergency(patient, note)
     await harness.finish(builder)
 
@@ -256,7 +256,7 @@ async def test_emergency_shows_the_allergies_of_all_merged_ids(
         assert (await hospital.get(f"/AuditEvent?patient={patient.hex()}")).resources
 
     def epochs() -> list[int]:
-        state, author = decoded(harness.solo.store.state), harness.a.gateway.submitter.owner
+        state, author = decoded(harness.solo.store.state), harness.a.gateway.chain.owner
         found = [CATEGORY.get(state, each, emergency_summary(each), author) for each in owners]
         return [each.epoch for each in found if each is not None]
 

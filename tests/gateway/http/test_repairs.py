@@ -389,7 +389,7 @@ async def test_large_separation_becomes_several_changes_and_keeps_its_references
 async def test_record_with_too_many_versions_keeps_no_other_from_moving(harness: Harness) -> None:
     father, _, made = await shared(harness)
     long, short = sorted(made.values())
-    actions_max = harness.a.gateway.submitter.parameters().actions_max
+    actions_max = harness.a.gateway.chain.parameters().actions_max
     await rewrite(harness.a, long, observation(f"Patient/{father}"), actions_max)
     body = {"patient": father[:32], "other": None, "records": [long, short]}
     other = (await repaired(harness, "separate", body)).document["other"]

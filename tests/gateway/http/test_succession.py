@@ -192,7 +192,7 @@ async def test_successors_privacy_officer_reads_the_reason_for_an_open_emergency
 ) -> None:
     liz, _ = await patient_of_b(harness)
     builder = harness.builder(harness.a.staff["clinician"])
-    readers = (recipient(liz), harness.b.gateway.submitter.recipient)
+    readers = (recipient(liz), harness.b.gateway.chain.recipient)
     reason = builder.note("unconscious", liz.principal, readers)
     builder.open_emergency(liz.principal, reason)
     await harness.finish(builder)
@@ -211,7 +211,7 @@ async def test_successor_accepts_only_a_handover_that_has_every_listed_key(
     (old,), (new,) = service.organization_keys, (await rekeyed(harness, B)).organization_keys
     proposal = await proposed(harness, OrganizationRemove(B, A, ""))
     await votes(harness, proposal, A, "wholesaler")
-    ours, wrong = harness.a.gateway.submitter.recipient.key, service.encryption_keys[0]
+    ours, wrong = harness.a.gateway.chain.recipient.key, service.encryption_keys[0]
     for keys, to in (((new,), ours), ((new, wrong), ours), ((new, old), wrong.public)):
         caplog.clear()
         builder = harness.builder(service)

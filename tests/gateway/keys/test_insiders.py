@@ -36,7 +36,7 @@ async def enrolled(harness: Harness, kind: Any) -> Wallet:
 async def plant_key(harness: Harness, insider: Wallet, current: CategoryKey) -> str:
     """Rotates a category to a key that `insider` knows, and returns the ledger's result code."""
     builder = harness.builder(insider)
-    readers = (recipient(harness.anna), harness.a.submitter.recipient, recipient(insider))
+    readers = (recipient(harness.anna), harness.a.chain.recipient, recipient(insider))
     builder.open_next_epoch(current.name, readers)
     try:
         return (await harness.finish(builder)).code
@@ -52,7 +52,7 @@ async def test_gateway_never_writes_under_a_planted_key(
 ) -> None:
     await harness.register()
     writer, insider = Consumers(harness, harness.a).writer, await enrolled(harness, kind)
-    owner = harness.anna.principal if of_patient else harness.a.submitter.owner
+    owner = harness.anna.principal if of_patient else harness.a.chain.owner
     code = await plant_key(harness, insider, await writer.key_for(owner))
     assert (code == "ok") == (not of_patient and kind != "auditor")
     record = (await writer.put(owner, TEXT)).outcome
@@ -80,22 +80,22 @@ async def test_gateway_does_not_write_under_another_gateways_key(harness: Harnes
 @pytest.mark.guarantee("G28")
 async def test_gateway_seals_nothing_to_an_organization_key_that_it_lacks(harness: Harness) -> None:
     await harness.register()
-    writer, submitter = Consumers(harness, harness.a).writer, harness.a.submitter
-    await writer.key_for(submitter.owner)
+    writer, chain = Consumers(harness, harness.a).writer, harness.a.chain
+    await writer.key_for(chain.owner)
     planted = new_private_key(Suite.X25519, harness.hospitals.random).public
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, OrganizationRekey(planted, 0))).ok
     height = harness.height()
     for write in (
         lambda: writer.put(harness.anna.principal, TEXT),
-        lambda: writer.put(submitter.owner, TEXT),
+        lambda: writer.put(chain.owner, TEXT),
         lambda: writer.key_for(harness.anna.principal, b"c" * 16),
         lambda: writer.write([], lambda _: None, patients=[writer.new_patient()]),
     ):
         with pytest.raises(Busy, match=r"gateway\.foreign_key"):
             await write()
     assert harness.height() == height
-    assert not submitter.has_organization_key()
+    assert not chain.has_organization_key()
 
 
 @pytest.mark.parametrize("fault", ["diverged", "damaged"])
@@ -121,12 +121,12 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     harness.a.local_log.close()
     harness.a = harness.hospital("hospital-a")
     with pytest.raises(LocalLogBroken):
-        await DeferredAccesses(harness.a.submitter, harness.a.local_log).commit_all()
+        await DeferredAccesses(harness.a.chain, harness.a.local_log).commit_all()
 
     # The procedure of docs/gateway.md.
     harness.a.local_log.close()
     (folder / LOG_FILE).rename(folder / "local.salvage")
     harness.a = harness.hospital("hospital-a")
     for _ in range(2):
-        await DeferredAccesses(harness.a.submitter, harness.a.local_log).commit_all()
+        await DeferredAccesses(harness.a.chain, harness.a.local_log).commit_all()
         assert sorted(each.purpose for each in harness.accesses()) == expected

@@ -65,7 +65,7 @@ async def test_record_access_gets_only_the_epochs_of_its_versions(consumers: Con
         keys.append(await harness.rotate(keys[-1]))
         harness.a.vault.store_write_keys(keys[-1])
     record = await harness.put(TEXT, keys[3])
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.amend(old, 2, TEXT, keys[3])
     consent = await harness.grant()
     async with consumers.following():
@@ -289,6 +289,6 @@ async def test_gateway_without_a_key_to_grant_looks_only_at_emergencies(harness:
     await log(harness, harness.b, emergency, key=summary, basis="emergency", purpose="ETREAT")
     granter = Consumers(harness, harness.b).key_granter
     blocks = map(
-        BlockReader(harness.solo, granter.kinds).read, (harness.height() - 1, harness.height())
+        BlockReader(harness.a.chain, granter.kinds).read, (harness.height() - 1, harness.height())
     )
     assert [granter.wants(each) for each in blocks] == [False, True]

@@ -43,7 +43,7 @@ async def test_each_epoch_is_found_in_its_own_seals(harness: Harness) -> None:
     first = harness.general
     assert first is not None
     second = await harness.rotate(first)
-    third = await harness.rotate(second, harness.b.submitter.recipient)
+    third = await harness.rotate(second, harness.b.chain.recipient)
     for key in (first, second, third):
         assert await harness.a.keyring.find(key.name) == key
     assert await harness.b.keyring.find(second.name) is None
@@ -69,7 +69,7 @@ async def test_finds_a_standing_key_without_an_access(harness: Harness) -> None:
     await harness.register(TEXT)
     assert harness.general is not None
     builder = harness.builder(harness.anna)
-    to = harness.b.submitter
+    to = harness.b.chain
     builder.grant_consent(
         harness.anna.principal, to.owner, Provision(), (harness.general,), to.recipient
     )
@@ -85,9 +85,9 @@ async def test_undecryptable_seals_raise_tampered(harness: Harness) -> None:
     named = CategoryName(
         harness.anna.principal, b"elsewhere.......", harness.general.name.author, 0
     )
-    moved = seal_category_key(harness.general, chain_id, (harness.a.submitter.recipient,)).raw
+    moved = seal_category_key(harness.general, chain_id, (harness.a.chain.recipient,)).raw
     for category, attachment in ((named.category, moved), (b"garbage.........", b"no seals")):
-        builder = harness.a.submitter.builder()
+        builder = harness.a.chain.builder()
         digest = builder._attach(attachment)
         builder.add(CategoryOpen(named.owner, category, digest))
         assert (await harness.finish(builder)).ok

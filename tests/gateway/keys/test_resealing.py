@@ -48,8 +48,8 @@ async def write(harness: Harness, hospital: Hospital) -> bytes:
 async def follow(harness: Harness) -> None:
     for hospital in (harness.a, harness.b):
         all_of = Consumers(harness, hospital)
-        resealer = KeyResealer(hospital.submitter, hospital.keyring, all_of.key_rotator)
-        introducer = ReaderIntroducer(hospital.submitter, names_in(harness.path / "staff.toml"))
+        resealer = KeyResealer(hospital.chain, hospital.keyring, all_of.key_rotator)
+        introducer = ReaderIntroducer(hospital.chain, names_in(harness.path / "staff.toml"))
         async with all_of.following(resealer, introducer, all_of.key_granter, all_of.key_rotator):
             await all_of.settled()
         assert all_of.failures.usage().used == 0
@@ -89,14 +89,14 @@ async def test_first_keys_open_other_authors_records_only_after_the_wait(
     await log(harness, harness.a, None, records=records[:1], basis="author")
     await follow(harness)
     assert not any(can_open(harness, anna, each) for each in records)
-    assert not can_open(harness, harness.a.submitter.wallet, records[1])
+    assert not can_open(harness, harness.a.chain.wallet, records[1])
     await register_device(harness, PatientActivate, anna)
     records += [await write(harness, harness.a), await write(harness, harness.b)]
-    await complete_due_changes(harness.a.submitter)
+    await complete_due_changes(harness.a.chain)
     await follow(harness)
     assert [can_open(harness, anna, each) for each in records] == [True, False, True, False]
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due_changes(harness.a.submitter)
+    await complete_due_changes(harness.a.chain)
     await follow(harness)
     assert all(
         can_open(harness, anna, each) for each in (*records, await write(harness, harness.b))
@@ -116,11 +116,11 @@ async def test_recovered_device_decrypts_all_epochs_of_all_authors(
     ]
     phone = new_phone(harness, harness.anna)
     await register_device(harness, RecoveryOpen, phone)
-    await complete_due_changes(harness.a.submitter)
+    await complete_due_changes(harness.a.chain)
     await follow(harness)
     assert not any(can_open(harness, phone, each) for each in earlier)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due_changes(harness.a.submitter)
+    await complete_due_changes(harness.a.chain)
     later = [await write(harness, harness.a), await write(harness, harness.b)]
     await follow(harness)
     assert all(can_open(harness, phone, each) for each in (*earlier, *later))
@@ -197,7 +197,7 @@ async def test_gateway_withdraws_the_recoveries_that_a_suspension_has_voided(
     # Only the recovery rules see this suspension, so that the same gateway can still sign.
     monkeypatch.setattr(changes, "was_suspended_since", lambda *_: True)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due_changes(harness.a.submitter)
+    await complete_due_changes(harness.a.chain)
     entry = IDENTITY_CHANGE.get(decoded(harness.solo.store.state), change)
     assert entry is not None
     assert entry.status == "withdrawn"

@@ -69,8 +69,8 @@ async def test_revocation_rotates_the_key_and_hides_later_records(
     assert epochs(harness) == [0]
     assert await harness.b.keyring.find(name) is None
     with pytest.raises(NotARecipient):
-        opens(harness, harness.b.submitter.wallet, name)
-    assert opens(harness, harness.anna, name) == opens(harness, harness.a.submitter.wallet, name)
+        opens(harness, harness.b.chain.wallet, name)
+    assert opens(harness, harness.anna, name) == opens(harness, harness.a.chain.wallet, name)
     assert harness.a.vault.category_key(name) == opens(harness, harness.anna, name)
 
 
@@ -213,9 +213,7 @@ async def test_failed_expiry_blocks_no_other_and_survives_a_restart(
             raise ValueError
         rotated.extend(name.owner[0] for name in names)
 
-    first, restarted = (
-        expiry.ConsentExpiry(harness.a.submitter, database, rotate) for _ in range(2)
-    )
+    first, restarted = (expiry.ConsentExpiry(harness.a.chain, database, rotate) for _ in range(2))
     first._store([expiry.ConsentEnd(n, bytes([n]) * 16, bytes(16)) for n in (0, 1, 2, 3, 4, 99)])
     with pytest.raises(ValueError):
         await first.consume(FollowedBlock(1, 10, ()))

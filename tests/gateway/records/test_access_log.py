@@ -47,7 +47,7 @@ def transactions(harness: Harness) -> list[int]:
 
 async def test_access_is_sent_immediately_when_idle(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     (logged,) = await logger.log([own(harness, record)])
     assert isinstance(logged, Logged)
     entry = patient_queries.access(harness.solo.store.state, logged.access)
@@ -60,7 +60,7 @@ async def test_access_is_sent_immediately_when_idle(harness: Harness) -> None:
 
 async def test_accesses_during_a_commit_form_the_next_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     harness.solo.autocommit = False
     first = asyncio.create_task(logger.log([own(harness, record)]))
     await async_until(lambda: len(harness.solo._pool) == 1)
@@ -79,7 +79,7 @@ async def test_accesses_during_a_commit_form_the_next_batch(harness: Harness) ->
 
 async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     claims = [own(harness, record), without_consent(harness, record), own(harness, record)]
     first, second, third = await logger.log(claims)
     assert isinstance(first, Logged)
@@ -91,7 +91,7 @@ async def test_invalid_access_does_not_affect_its_batch(harness: Harness) -> Non
 
 async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> None:
     records = await harness.register(*[bytes([number]) for number in range(128)])
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     claim = AccessClaim(
         harness.anna.principal,
         harness.a.clinician.principal,
@@ -109,7 +109,7 @@ async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> 
 @pytest.mark.threads
 async def test_every_caller_gets_no_quorum(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter, commit_s=0.02)
+    logger = AccessLogger(harness.a.chain, commit_s=0.02)
     harness.solo.autocommit = False
     waiting = [asyncio.create_task(logger.log([own(harness, record)])) for _ in range(3)]
     outcomes = await asyncio.gather(*waiting, return_exceptions=True)
@@ -122,7 +122,7 @@ async def test_every_caller_gets_no_quorum(harness: Harness) -> None:
 
 async def test_canceled_reader_does_not_affect_others(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     harness.solo.autocommit = False
     first = asyncio.create_task(logger.log([own(harness, record)]))
     await async_until(lambda: len(harness.solo._pool) == 1)
@@ -148,7 +148,7 @@ async def test_canceled_reader_does_not_affect_others(harness: Harness) -> None:
 
 async def test_reports_a_busy_node_and_an_invalid_transaction(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     harness.solo.busy = Busy("mempool.full", "the mempool is full")
     with pytest.raises(Busy):
         await logger.log([own(harness, record)])
@@ -162,7 +162,7 @@ async def test_reports_a_busy_node_and_an_invalid_transaction(harness: Harness) 
 
 async def test_waiting_accesses_are_limited(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
-    logger = AccessLogger(harness.a.submitter)
+    logger = AccessLogger(harness.a.chain)
     with pytest.raises(Busy) as busy:
         await logger.log([own(harness, record)] * (WAITING_MAX + 1))
     assert busy.value.code == "access.too_many_waiting"

@@ -27,7 +27,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def committer(harness: Harness) -> DeferredAccesses:
-    return DeferredAccesses(harness.a.submitter, harness.a.local_log)
+    return DeferredAccesses(harness.a.chain, harness.a.local_log)
 
 
 @asynccontextmanager
@@ -104,7 +104,7 @@ async def test_late_commit_is_not_mistaken_for_tampering(
         waiting = await look(entry)
         if not moved:
             moved = True
-            builder = harness.a.submitter.builder()
+            builder = harness.a.chain.builder()
             builder.add(waiting[0])
             assert (await harness.finish(builder)).ok
         return waiting
@@ -140,7 +140,7 @@ async def test_rejected_line_blocks_later_lines(
     """The rejected line is an access that was never permitted."""
     (record,) = await harness.register(TEXT)
     await read_without_quorum(harness, record)
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     other_clinician = harness.hospitals.staff["hospital-b"]["clinician"].principal
     claim = AccessClaim(
         harness.anna.principal, other_clinician, "TREAT", "author", None, (record,), None, None

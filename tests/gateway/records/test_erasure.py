@@ -54,10 +54,10 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     harness = consumers.harness
     (record, other) = await harness.register(TEXT, b"x" * 70_000)
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.amend(record, 2, b"amended", harness.general)
     assert (await harness.finish(builder)).ok
-    builder = harness.builder(harness.b.submitter.wallet)
+    builder = harness.builder(harness.b.chain.wallet)
     note = builder.note("why", harness.anna.principal, (recipient(harness.anna),))
     asked = builder.new_case(harness.anna.principal)
     builder.add(AccessRequest(asked, ("TREAT",), (), None, note))
@@ -123,7 +123,7 @@ async def test_each_attestation_first_checks_the_attachments_of_its_erasure(
         if erasure is not None and not attested(harness, erasure):
             checked.append(erased_by(harness.solo.store, erasure))
 
-    monkeypatch.setattr(harness.solo, "finish_erasures", check)
+    monkeypatch.setattr(harness.a.chain, "finish_erasures", check)
     records = await harness.register(TEXT, b"another")
     expected = [list(ciphertexts(harness, each)) for each in records]
     async with consumers.following():
@@ -168,14 +168,16 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
     elif line == "forget":
         consumers.eraser._forget.insert(0, crash)
     else:
-        consumers.eraser._submitter.commit = crash  # type: ignore[method-assign,assignment]
+        consumers.eraser._chain.commit = crash  # type: ignore[method-assign,assignment]
     await approve(harness, erasure)
     with pytest.raises(BaseExceptionGroup):
-        await Follower(harness.solo, harness.a.vault, [consumers.eraser], consumers.failures).run()
+        await Follower(
+            harness.a.chain, harness.a.vault, [consumers.eraser], consumers.failures
+        ).run()
     if line == "erase":
         del harness.solo.attachments.finish_erasures
     if line == "commit":
-        del consumers.eraser._submitter.commit
+        del consumers.eraser._chain.commit
     assert not attested(harness, erasure)
     again = Consumers(harness, harness.a)
     async with again.following():

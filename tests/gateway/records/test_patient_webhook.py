@@ -52,12 +52,12 @@ async def test_patients_hospital_gets_a_signed_notification_without_content(
     assert (await harness.finish(builder)).ok
     for hospital in (harness.a, harness.b):
         consumers = Consumers(harness, hospital)
-        async with consumers.following(PatientWebhook(hospital.submitter, receiver.url)):
+        async with consumers.following(PatientWebhook(hospital.chain, receiver.url)):
             await consumers.settled()
     assert [json.loads(body) for _, body, _ in receiver.received] == [
         {"height": each, "patients": [anna.hex()]} for each in (height - 1, height)
     ]
-    key = Ed25519PublicKey.from_public_bytes(harness.a.submitter.wallet.signing_key.public)
+    key = Ed25519PublicKey.from_public_bytes(harness.a.chain.wallet.signing_key.public)
     for _, body, signature in receiver.received:
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
 
@@ -65,14 +65,14 @@ async def test_patients_hospital_gets_a_signed_notification_without_content(
 async def test_merged_patient_is_notified(harness: Harness, receiver: Receiver) -> None:
     await harness.register(b"{}")
     anna, other = harness.anna.principal, new_wallet("patient", None, harness.hospitals.random)
-    builder = harness.a.submitter.builder()
-    builder.register_patient(card(other), other.signing_key, harness.a.submitter.recipient)
+    builder = harness.a.chain.builder()
+    builder.register_patient(card(other), other.signing_key, harness.a.chain.recipient)
     builder.add(
         PatientMerge(builder.new_case(anna), harness.a.clinician.principal, other.principal)
     )
     assert (await harness.finish(builder)).ok
     consumers = Consumers(harness, harness.a)
-    async with consumers.following(PatientWebhook(harness.a.submitter, receiver.url)):
+    async with consumers.following(PatientWebhook(harness.a.chain, receiver.url)):
         await consumers.settled()
     assert json.loads(receiver.received[-1][1])["patients"] == sorted(
         (anna.hex(), other.principal.hex())
@@ -88,7 +88,7 @@ async def test_notification_is_retried_without_following_redirects(
     receiver.status = status
     consumers, webhook = (
         Consumers(harness, harness.a),
-        PatientWebhook(harness.a.submitter, receiver.url),
+        PatientWebhook(harness.a.chain, receiver.url),
     )
     async with consumers.following(webhook):
         await async_until(lambda: webhook.problem == f"the receiver returned HTTP {status}")
@@ -104,7 +104,7 @@ async def test_unreachable_receiver_is_tolerated_and_old_notifications_are_dropp
     await harness.register(b"{}")
     await harness.grant()
     consumers = Consumers(harness, harness.a)
-    webhook = PatientWebhook(harness.a.submitter, "http://127.0.0.1:1/")
+    webhook = PatientWebhook(harness.a.chain, "http://127.0.0.1:1/")
     async with consumers.following(webhook):
         await async_until(lambda: webhook.problem is not None)
         monkeypatch.setattr(patient_webhook, "AGE_MS_MAX", -1_000)

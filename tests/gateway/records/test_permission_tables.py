@@ -27,7 +27,7 @@ from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import SCOPE
-from ledger.state import DecodedState
+from ledger.state import DecodedState, decoded
 from node.backend import FollowedAction
 from tests.ledger.consent_harness import (
     ANNA,
@@ -90,17 +90,15 @@ class Hospital(Harness):
                 self.write(patient, author)
 
     def restart(self) -> None:
-        store = SimpleNamespace(
-            tip=lambda: SimpleNamespace(header=self), snapshot=lambda: nullcontext(self.state)
-        )
-        submitter: Any = SimpleNamespace(
-            backend=SimpleNamespace(store=store),
+        chain: Any = SimpleNamespace(
+            tip=lambda: self,
+            snapshot=lambda: nullcontext(decoded(self.state)),
             member="hospital-a",
             owner=HOSPITAL_A,
             next_block_ms=lambda: self.next_block.timestamp_ms,
         )
         self.visibility = Visibility(
-            self.database, submitter, regroup, lambda *_: None, lambda *_: None
+            self.database, chain, regroup, lambda *_: None, lambda *_: None
         )
         vars(self.visibility)["_blocks"] = SimpleNamespace(read=self.blocks.get)
 

@@ -365,7 +365,7 @@ async def test_data_period_consent_is_evaluated_per_record(harness: Harness) -> 
 async def test_versions_and_retractions(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     assert harness.general is not None
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.amend(record, 2, b"amended", harness.general)
     assert (await harness.finish(builder)).ok
     requester = harness.a.requester()
@@ -375,7 +375,7 @@ async def test_versions_and_retractions(harness: Harness) -> None:
     for version in (0, 3):
         with pytest.raises(Unknown):
             await harness.a.reader.open_version(requester, record, version)
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.retract(record, 3)
     assert (await harness.finish(builder)).ok
     with pytest.raises(Retracted):
@@ -392,7 +392,7 @@ async def test_earlier_version_in_another_category_needs_that_category(
     (record,) = await harness.register(b"placeholder")
     assert harness.general is not None
     sensitive = await harness.open_category()
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.amend(record, 2, b"sensitive", sensitive)
     builder.amend(record, 3, b"no longer", harness.general)
     assert (await harness.finish(builder)).ok
@@ -457,11 +457,9 @@ async def test_foreign_or_unknown_reader_is_denied(harness: Harness) -> None:
 async def test_organization_records_are_readable_by_all_members_without_logging(
     harness: Harness,
 ) -> None:
-    builder = harness.a.submitter.builder()
-    owner = harness.a.submitter.owner
-    key = builder.open_category(
-        owner, (harness.a.submitter.recipient, harness.b.submitter.recipient)
-    )
+    builder = harness.a.chain.builder()
+    owner = harness.a.chain.owner
+    key = builder.open_category(owner, (harness.a.chain.recipient, harness.b.chain.recipient))
     ward = builder.put(b'{"resourceType":"Location"}', key)
     assert (await harness.finish(builder)).ok
     height = harness.height()
@@ -497,7 +495,7 @@ async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness
     key = harness.general
     place = content_id_of(key, harness.hospitals.network.chain_id, record, 1)
     elsewhere = seal_content(b"moved", place, key, harness.hospitals.random)
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     name = key.name
     builder.add(
         RecordAmend(record, 2, name.category, name.epoch, elsewhere.hash, elsewhere.key_commitment)
@@ -516,10 +514,10 @@ async def test_large_content_is_streamed(harness: Harness, monkeypatch: pytest.M
     monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 70_000)
     await harness.register(TEXT)
     content = bytes(range(256)) * 1_600
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     assert harness.general is not None
     record = builder.put(content, harness.general)
-    await harness.a.submitter.commit(builder)
+    await harness.a.chain.commit(builder)
     stream = await harness.a.reader.stream(harness.a.requester(), record)
     assert len(harness.accesses()) == 1
     chunks = [chunk async for chunk in stream.chunks]
@@ -587,7 +585,7 @@ async def test_undecryptable_key_makes_the_record_unreadable(harness: Harness) -
     wrong = seal_category_key(
         harness.general.__class__(other, harness.general.secret),
         harness.hospitals.network.chain_id,
-        (harness.a.submitter.recipient,),
+        (harness.a.chain.recipient,),
     ).raw
     harness.solo.attachments.read = lambda digest: wrong  # type: ignore[method-assign]
     with pytest.raises(Unreadable) as unreadable:

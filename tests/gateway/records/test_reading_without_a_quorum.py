@@ -27,9 +27,9 @@ async def test_own_records_are_readable_through_the_local_log(
     (action,) = harness.a.local_log.pending(patient_queries.local_log(state, "hospital-a"))
     assert (action.basis, action.records) == ("author", (record,))
     harness.solo.is_ready = True
-    builder = harness.a.submitter.builder()
+    builder = harness.a.chain.builder()
     builder.add(action)
-    await harness.a.submitter.commit(builder)
+    await harness.a.chain.commit(builder)
     (entry,) = harness.accesses()
     assert entry.deferred is not None
     known = patient_queries.local_log(state, "hospital-a")
@@ -69,7 +69,7 @@ async def test_author_does_no_research_without_a_quorum(harness: Harness) -> Non
     (record,) = await harness.register(TEXT)
     builder = harness.builder(harness.anna)
     research = Provision(purposes=("HRESCH",))
-    builder.grant_consent(harness.anna.principal, harness.a.submitter.owner, research)
+    builder.grant_consent(harness.anna.principal, harness.a.chain.owner, research)
     assert (await harness.finish(builder)).ok
     await harness.a.reader.open(harness.a.requester("HRESCH"), [record])
     harness.solo.is_ready = False
@@ -115,9 +115,9 @@ async def test_emergency_summary_is_readable_only_with_a_stored_key(
     # The ledger accepts the line even though the quorum returns after the emergency has ended.
     harness.clock.now_s += DAY_MS / 1_000
     harness.solo.is_ready = True
-    builder = harness.b.submitter.builder()
+    builder = harness.b.chain.builder()
     builder.add(action)
-    await harness.b.submitter.commit(builder)
+    await harness.b.chain.commit(builder)
     assert [each.basis for each in harness.accesses()] == ["emergency"]
 
 

@@ -28,7 +28,7 @@ def put(owner: bytes, number: int) -> RecordPut:
 
 
 def sent(hospital: Hospital, *actions: RecordPut | RecordRetract) -> list[FollowedAction]:
-    sender = hospital.submitter.wallet.principal
+    sender = hospital.chain.wallet.principal
     return [FollowedAction(0, position, sender, each) for position, each in enumerate(actions)]
 
 
@@ -37,7 +37,7 @@ async def test_skips_other_organizations_patient_records_until_they_change(
 ) -> None:
     patient = b"a patient's id.."
     ours, theirs = put(patient, 1), put(patient, 2)
-    directory = put(organization_owner(harness.b.submitter.member), 3)
+    directory = put(organization_owner(harness.b.chain.member), 3)
     retracted = RecordRetract(theirs.record, 2)
     block = FollowedBlock(
         7, 7_000, (*sent(harness.a, ours), *sent(harness.b, theirs, directory, retracted))
@@ -45,8 +45,8 @@ async def test_skips_other_organizations_patient_records_until_they_change(
     record_index = RecordingIndex()
     consumer = RecordIndexUpdater(
         cast("RecordIndex", record_index),
-        harness.solo,
-        harness.a.submitter.member,
+        harness.a.chain,
+        harness.a.chain.member,
         lambda: 0,
         asyncio.Event(),
     )

@@ -45,7 +45,7 @@ async def blocks_for(harness: Harness, record: bytes, requester: Requester | Non
 
 
 def committer(harness: Harness) -> DeferredAccesses:
-    return DeferredAccesses(harness.b.submitter, harness.b.local_log)
+    return DeferredAccesses(harness.b.chain, harness.b.local_log)
 
 
 async def committed(harness: Harness) -> list[AccessEntry]:
@@ -129,7 +129,7 @@ async def test_other_reads_wait_for_a_block(harness: Harness) -> None:
     harness.b.vault.store_write_keys(key)
     assert await blocks_for(harness, await harness.put(TEXT, key)) == 1
     assert await blocks_for(harness, records[0], harness.b.requester("HPAYMT")) == 1
-    service = Requester(harness.b.submitter.wallet.principal, "TREAT")
+    service = Requester(harness.b.chain.wallet.principal, "TREAT")
     assert await blocks_for(harness, records[0], service) == 1
 
 
@@ -191,7 +191,7 @@ async def test_unconfirmed_read_waits_for_a_block(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     confirm = AsyncMock(return_value=False)
-    monkeypatch.setattr(harness.solo, "confirm_current", confirm)
+    monkeypatch.setattr(harness.b.chain, "confirm_current", confirm)
     records, _ = await chart(harness)
     assert confirm.await_count == 0, "a first read must not wait for a round"
     assert await blocks_for(harness, records[1]) == 1
@@ -211,7 +211,7 @@ async def test_read_is_decided_after_the_confirmation(
         await revoke(harness, consent)
         return True
 
-    monkeypatch.setattr(harness.solo, "confirm_current", catch_up)
+    monkeypatch.setattr(harness.b.chain, "confirm_current", catch_up)
     if how == "log_search":
         assert await reader.log_search(requester, [anna]) == (frozenset(), {})
         return

@@ -44,7 +44,7 @@ async def test_reader_is_disclosed_to_the_patient_once(
     ).ok
     consent = await harness.grant()
     consumers = Consumers(harness, harness.b)
-    introducer = ReaderIntroducer(harness.b.submitter, names_in(staff))
+    introducer = ReaderIntroducer(harness.b.chain, names_in(staff))
     async with consumers.following(introducer):
         await log(harness, harness.b, consent, records=[record])
         await async_until(
@@ -74,7 +74,7 @@ async def test_no_disclosure_without_a_name_or_by_another_organization(
     consent = await harness.grant()
     for hospital, path in ((harness.a, staff), (harness.b, staff.with_name("absent.toml"))):
         consumers = Consumers(harness, hospital)
-        async with consumers.following(ReaderIntroducer(hospital.submitter, names_in(path))):
+        async with consumers.following(ReaderIntroducer(hospital.chain, names_in(path))):
             before = harness.height()
             await log(harness, harness.b, consent, records=[record])
             await consumers.settled()

@@ -107,7 +107,7 @@ async def test_other_hospital_writes_to_the_general_category(
     for each in written:
         name = harness.name(each.outcome)
         assert name.category == harness.general.name.category
-        assert name.author == harness.b.submitter.owner
+        assert name.author == harness.b.chain.owner
     found = queries.categories_of(harness.solo.store.state, harness.anna.principal, 10)
     assert len(found) == 2
 
@@ -116,7 +116,7 @@ async def test_other_hospital_writes_to_the_general_category(
 async def test_new_category_is_sealed_only_to_patient_and_author(harness: Harness) -> None:
     await harness.register(TEXT)
     key = await Consumers(harness, harness.b).writer.key_for(harness.anna.principal)
-    for wallet in (harness.anna, harness.b.submitter.wallet):
+    for wallet in (harness.anna, harness.b.chain.wallet):
         assert opens(harness, wallet, key.name) == key
     for member in ("hospital-a", "wholesaler"):
         with pytest.raises(NotARecipient):
@@ -126,10 +126,10 @@ async def test_new_category_is_sealed_only_to_patient_and_author(harness: Harnes
 @pytest.mark.guarantee("P3", "C22")
 async def test_pseudonyms_and_category_ids_are_random(consumers: Consumers) -> None:
     """The same request in the same state yields a different ID each time."""
-    submitter = consumers.hospital.submitter
+    chain = consumers.hospital.chain
     ids = [consumers.writer.new_patient(demo_wallet=each).principal for each in (False, True) * 2]
     for _ in range(2):
-        key = submitter.builder().register_without_keys(ids[0], submitter.recipient)
+        key = chain.builder().register_without_keys(ids[0], chain.recipient)
         ids.append(key.name.category)
     assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 6
 
@@ -142,7 +142,7 @@ async def test_ambiguous_general_category_opens_a_new_one(
     b = Consumers(harness, harness.b)
     written = await b.writer.put(harness.anna.principal, TEXT)
     found = queries.categories_of(harness.solo.store.state, harness.anna.principal, 10)
-    mine = [category for category, author, _ in found if author == harness.b.submitter.owner]
+    mine = [category for category, author, _ in found if author == harness.b.chain.owner]
     assert mine == [harness.name(written.outcome).category]
     assert len({category for category, _, _ in found}) == 3
 

@@ -103,7 +103,7 @@ class Market:
         service = self.harness.a.staff["service"]
         builder = self.harness.builder(service)
         action = ProductRegister(PRODUCT, None, 0, None, True, None, None)
-        secret = builder.register_product(action, (self.harness.a.gateway.submitter.recipient,))
+        secret = builder.register_product(action, (self.harness.a.gateway.chain.recipient,))
         await self.harness.finish(builder)
         return secret
 

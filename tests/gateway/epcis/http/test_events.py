@@ -88,7 +88,7 @@ async def test_flags_events_that_contradict_the_ledger(
     """Hospital A's transaction has a different business step than its document."""
     gateway = harness.a.gateway
     (parsed,) = parse_document(_document(event(1))).events
-    place = Destination(gateway.submitter.owner, event_category())
+    place = Destination(gateway.chain.owner, event_category())
 
     def facts(named: bytes, content: Any) -> Any:
         truth = capture_of(parsed, named, content, {}, binding=False)

@@ -144,7 +144,7 @@ async def test_queries_and_shipment_files_mark_a_vouched_commissioning(market: M
     assert marks == {PACK: None, PACKS[0]: "true"}
     reply = await market.a.get("/events?EQ_bizStep=commissioning")
     (vouched,) = (each for each in events_in(reply) if len(each["epcList"]) == len(PACKS))
-    member = market.harness.a.gateway.submitter.member
+    member = market.harness.a.gateway.chain.member
     listed = [{"eventID": vouched["eventID"], "medlock:member": member}]
     assert reply.document["medlock:vouchedFor"] == listed
     assert len(parse_document(reply.body).events) == 2

@@ -28,7 +28,7 @@ async def recall(market: Market) -> None:
     """Opens a recall whose note is sealed only to hospital B."""
     harness = market.harness
     builder = harness.builder(harness.a.staff["administrator"])
-    note = builder.note("Glass", builder.sender.author, (harness.b.gateway.submitter.recipient,))
+    note = builder.note("Glass", builder.sender.author, (harness.b.gateway.chain.recipient,))
     builder.add(RecallOpen(RECALL, (f"01/{PRODUCT}",), False, "I", note))
     await harness.finish(builder)
 

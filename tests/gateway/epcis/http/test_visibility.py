@@ -201,7 +201,7 @@ async def test_wrongly_sealed_product_key_is_unusable(
     secret = await market.hide()
     await market.a.captured(commissioning())
     builder = market.harness.builder(market.harness.a.staff["service"])
-    third = market.third.hospital.gateway.submitter.recipient
+    third = market.third.hospital.gateway.chain.recipient
     builder.share_product(PRODUCT, secret, B, third)
     await market.harness.finish(builder)
     sent = events.receiving("hospital-b", [PACK], AT_MS)

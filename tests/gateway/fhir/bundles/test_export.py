@@ -100,7 +100,7 @@ async def test_other_authors_records_need_a_permission_that_names_the_purpose(
     assert_complete(everyone)
     assert {each.purpose for each in harness.accesses(ann)} == {"HOPERAT"}
     assert {it.author for each in harness.accesses(bea) for it in each.contents} == {
-        b.gateway.submitter.owner
+        b.gateway.chain.owner
     }
     allow(b, "TREAT")
     assert notes(await exported(b, CONSENTING)) == ["Ann at B"]
@@ -117,7 +117,7 @@ async def seal_at_b(harness: Harness, owner: bytes, resource: Any) -> None:
     )
     assert entry.content is not None
     key = await harness.b.gateway.writer.key_for(record[:16], entry.content.category)
-    builder = harness.b.gateway.submitter.builder()
+    builder = harness.b.gateway.chain.builder()
     builder.put(json.dumps(resource).encode(), key)
     await harness.finish(builder)
 
@@ -297,7 +297,7 @@ async def test_a_download_decides_again(
         return await confirm()
 
     listed = await manifest(b, f"{CONSENTING}?_type=Observation")
-    monkeypatch.setattr(b.solo, "confirm_current", revoking)
+    monkeypatch.setattr(b.gateway.chain, "confirm_current", revoking)
     assert len(await download(b, listed["output"])) == 1
 
 
@@ -325,7 +325,7 @@ async def test_an_erasure_or_a_suspension_applies_to_a_finished_job(
             await vote(harness, OrganizationSuspend(b.member))
         return True
 
-    monkeypatch.setattr(b.solo, "confirm_current", suspending)
+    monkeypatch.setattr(b.gateway.chain, "confirm_current", suspending)
     with pytest.raises(aiohttp.ClientPayloadError):
         await b.get(files[0]["url"], **SERVICE)
 
@@ -496,22 +496,22 @@ async def test_1000_patients_are_logged_once_each_in_bounded_memory(
     a, b, text = harness.a, harness.b, "x" * 8_000
     owners = [harness.hospitals.random(16) for _ in range(1_000)]
     for start in range(0, 1_000, 20):
-        builder = a.gateway.submitter.builder()
+        builder = a.gateway.chain.builder()
         for owner in owners[start : start + 20]:
-            key = builder.register_without_keys(owner, a.gateway.submitter.recipient)
+            key = builder.register_without_keys(owner, a.gateway.chain.recipient)
             large = observation(f"Patient/{owner.hex()}", note=[{"text": text}])
             for each in (patient("Many", owner.hex()), large):
                 builder.put(json.dumps(each).encode(), key)
         await harness.finish(builder)
     await harness.settled()
-    expected = {(it, a.gateway.submitter.owner): 1 for it in owners}
+    expected = {(it, a.gateway.chain.owner): 1 for it in owners}
     for name in "ABC":  # These have two authors, of whom one has two categories.
         owner, _ = await register(harness, name)
         await note(a, owner, "restricted", meta=RESTRICTED)
         builder = harness.builder(harness.wallet(owner))
-        builder.grant_consent(owner, a.gateway.submitter.owner, Provision(purposes=("HOPERAT",)))
+        builder.grant_consent(owner, a.gateway.chain.owner, Provision(purposes=("HOPERAT",)))
         await harness.finish(builder)
-        expected |= {(owner, a.gateway.submitter.owner): 2, (owner, b.gateway.submitter.owner): 1}
+        expected |= {(owner, a.gateway.chain.owner): 2, (owner, b.gateway.chain.owner): 1}
     await harness.settled()
     allow(a, "HOPERAT")
     reopen, held = a.gateway.reader.reopen, list[int]()

@@ -175,7 +175,7 @@ async def test_export_is_filed_by_owner_and_importing_again_changes_nothing(
     importer.write("all.ndjson.gz", lines)
     skipped = {"skipped": {"Consent": 1, "PlanDefinition": 1}}
     assert await importer.counts() == {"created": 14, **skipped}
-    before, hospital = importer.versions(), importer.harness.a.gateway.submitter.owner
+    before, hospital = importer.versions(), importer.harness.a.gateway.chain.owner
     owners = Counter(each[:16] for each in before)
     assert (owners.pop(hospital), sorted(owners.values())) == (2, [4, 8])
     (focused,) = (each for each in await importer.stored("Observation") if "focus" in each)

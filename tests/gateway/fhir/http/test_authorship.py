@@ -109,9 +109,9 @@ async def test_every_resource_names_its_true_author(harness: Harness) -> None:
     content = json.dumps(about(liz, meta=forged)).encode()
     sealed = await b.gateway.writer.put(liz, content)
     builder = harness.builder(wallet)
-    key = builder.open_category(liz, (Recipient(liz, None), a.gateway.submitter.recipient))
+    key = builder.open_category(liz, (Recipient(liz, None), a.gateway.chain.recipient))
     own = builder.put(content, key).hex()
-    builder.grant_consent(liz, a.gateway.submitter.owner, Provision())
+    builder.grant_consent(liz, a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     await harness.settled()
     theirs = {made[0]["id"], sealed.outcome.hex()}
@@ -154,7 +154,7 @@ async def test_pseudonym_in_a_write_means_our_own_patient_resource(harness: Harn
     a, b, (liz, wallet) = harness.a, harness.b, await harness.liz()
     await b.gateway.writer.put(liz, canonical(patient("Mallory")))
     builder = harness.builder(wallet)
-    builder.grant_consent(liz, a.gateway.submitter.owner, Provision())
+    builder.grant_consent(liz, a.gateway.chain.owner, Provision())
     await harness.finish(builder)
     await harness.settled()
     url = f"/Patient/{liz.hex()}"
@@ -192,7 +192,7 @@ async def test_device_or_medication_is_public_only_with_a_tag(harness: Harness) 
 @pytest.mark.guarantee("P47")
 async def test_author_without_permission_sees_only_its_own_entries(harness: Harness) -> None:
     a, b, (liz, _) = harness.a, harness.b, await harness.liz()
-    plans = {each.member: liz + each.gateway.submitter.owner for each in (a, b)}
+    plans = {each.member: liz + each.gateway.chain.owner for each in (a, b)}
     other = (await a.get(f"/Patient/{liz.hex()}")).document["id"]
     own = (await b.post("/Observation", about(liz))).document["id"]
     for each in (a, b):
@@ -213,11 +213,11 @@ async def test_author_without_permission_sees_only_its_own_entries(harness: Harn
     }
     assert shown.keys() == {"records", "categories", "careplans"}
     assert [each["id"] for each in shown["records"]] == [own]
-    assert [each["author"] for each in shown["categories"]] == [b.gateway.submitter.owner.hex()]
+    assert [each["author"] for each in shown["categories"]] == [b.gateway.chain.owner.hex()]
     assert [each["id"] for each in shown["careplans"]] == [plans[b.member].hex()]
     category = f"/v1/patients/{liz.hex()}/categories/{shown['categories'][0]['category']}"
     for site, record in ((a, other), (b, own)):
-        plan, key = plans[site.member].hex(), f"{category}/{site.gateway.submitter.owner.hex()}"
+        plan, key = plans[site.member].hex(), f"{category}/{site.gateway.chain.owner.hex()}"
         for path in (
             *(f"/v1/records/{record}{rest}" for rest in ("", "/versions", "/decision")),
             *(f"/v1/careplans/{plan}/{rest}" for rest in ("versions", "goals")),

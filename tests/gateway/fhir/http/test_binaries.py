@@ -107,7 +107,7 @@ async def test_chunk_may_end_anywhere_in_the_data(harness: Harness) -> None:
         yield rest[cut:]
 
     for cut in range(len(rest)):
-        parts = BinaryParts(pieces(cut), harness.a.solo)
+        parts = BinaryParts(pieces(cut), harness.a.gateway.chain)
         await parts.open()
         assert b"".join([each async for each in parts.as_bytes()]) == b"hello"
 

@@ -83,7 +83,7 @@ async def test_other_proposals_cannot_hide_the_patients_response(
     )
     await harness.submit(clinician, CarePlanPropose(case, document))
     builder = harness.builder(wallet)
-    note = builder.note("It makes me ill.", pseudonym, [harness.a.gateway.submitter.recipient])
+    note = builder.note("It makes me ill.", pseudonym, [harness.a.gateway.chain.recipient])
     builder.add(CarePlanRespond(case, 1, "decline", note))
     await harness.finish(builder)
     declined = (await harness.a.get(f"/CarePlan/{record}")).document["extension"]

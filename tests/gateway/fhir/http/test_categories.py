@@ -106,7 +106,7 @@ async def test_allergies_and_active_medication_reach_the_emergency_summary(
     ]
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     builder = harness.builder(harness.b.staff["clinician"])
-    note = builder.note("unconscious", pseudonym, (harness.b.gateway.submitter.recipient,))
+    note = builder.note("unconscious", pseudonym, (harness.b.gateway.chain.recipient,))
     builder.open_emergency(pseudonym, note)
     await harness.finish(builder)
     seen = await harness.b.get(everything, headers=EMERGENCY)
@@ -387,7 +387,7 @@ async def test_reader_without_permission_gets_no_sign_of_restricted_records(
         assert hidden in (await harness.a.get(path)).body.decode()
     builder = harness.builder(wallet)
     provision = Provision(categories=(secret,))
-    builder.grant_consent(pseudonym, harness.a.gateway.submitter.owner, provision)
+    builder.grant_consent(pseudonym, harness.a.gateway.chain.owner, provision)
     await harness.finish(builder)
     for path, total in (
         (everything, 2),

@@ -61,12 +61,12 @@ async def test_consent_reveals_another_hospitals_record(harness: Harness, is_ind
     liz, site = await three_results(harness), harness.a
     assert (await harness.b.post("/Observation", observation(liz))).status == 201
     if is_indexed:
-        earlier = await consent(harness, liz, site.gateway.submitter.owner)
+        earlier = await consent(harness, liz, site.gateway.chain.owner)
         await site.get(f"/{liz}/$everything")
         await harness.revoke(harness.wallet(bytes.fromhex(owner(liz))), earlier)
     wide = ["/Observation?_count=1", HISTORY, "/_history?_count=1"]
     links = await follow(site, [*lists(liz), f"/{liz}/$everything?_count=2", *wide])
-    await consent(harness, liz, site.gateway.submitter.owner)
+    await consent(harness, liz, site.gateway.chain.owner)
     assert await warned(site, links) == [True] * 7
 
 
@@ -81,7 +81,7 @@ async def test_lifted_denial_reveals_a_patient(harness: Harness) -> None:
 async def test_consent_reveals_a_restricted_record(harness: Harness) -> None:
     liz = await three_results(harness)
     await write(harness, observation(liz, meta=RESTRICTED))
-    await consent(harness, liz, harness.b.gateway.submitter.owner)
+    await consent(harness, liz, harness.b.gateway.chain.owner)
     links = await follow(harness.b, lists(liz))
     pseudonym = bytes.fromhex(owner(liz))
     await harness.grant(harness.wallet(pseudonym), categories=(restricted_category(pseudonym),))
@@ -90,7 +90,7 @@ async def test_consent_reveals_a_restricted_record(harness: Harness) -> None:
 
 async def test_join_moves_older_matches(harness: Harness) -> None:
     card, site = await three_results(harness), harness.b
-    await consent(harness, card, site.gateway.submitter.owner)
+    await consent(harness, card, site.gateway.chain.owner)
     no_keys = {"Prefer": "no-demo-wallet"}
     guest = (await site.post("/Patient", patient("Liz", "b"), headers=no_keys)).document["id"]
     await site.post("/Observation", observation(f"Patient/{guest}"))
@@ -134,7 +134,7 @@ async def test_unrelated_and_hidden_changes_cause_no_warning(harness: Harness) -
     links = await follow(site, [*lists(liz), HISTORY])
     await write(harness, observation(liz))
     await harness.b.post("/Observation", observation(liz, meta=RESTRICTED))
-    await consent(harness, liz, harness.b.gateway.submitter.owner)
+    await consent(harness, liz, harness.b.gateway.chain.owner)
     await consent(harness, bob, site.staff["clinician"].principal, "deny")
     # A colleague opens B's record, which the service may not read.
     assert (await site.get(f"/Observation?patient={liz}")).document["total"] == 5
@@ -143,7 +143,7 @@ async def test_unrelated_and_hidden_changes_cause_no_warning(harness: Harness) -
 
 async def test_revocation_does_not_end_a_list_silently(harness: Harness) -> None:
     liz = await three_results(harness)
-    granted = await consent(harness, liz, harness.b.gateway.submitter.owner)
+    granted = await consent(harness, liz, harness.b.gateway.chain.owner)
     links = await follow(harness.b, [*lists(liz), f"/{liz}/$everything?_count=1"])
     await harness.revoke(harness.wallet(bytes.fromhex(owner(liz))), granted)
     assert await warned(harness.b, links) == [True] * 4

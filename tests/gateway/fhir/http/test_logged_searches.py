@@ -278,11 +278,11 @@ async def test_repeated_search_relies_on_its_entry_only_while_the_node_is_curren
     assert (await harness.b.get(count)).document["total"] == 1
     state = harness.b.solo.store.state
     before = len(patient_queries.accesses_of(state, liz, 99))
-    monkeypatch.setattr(harness.b.solo, "confirm_current", AsyncMock(return_value=False))
+    monkeypatch.setattr(harness.b.gateway.chain, "confirm_current", AsyncMock(return_value=False))
     assert (await harness.b.get(count)).document["total"] == 1
     assert len(patient_queries.accesses_of(state, liz, 99)) > before, "the ledger decides"
     monkeypatch.undo()
-    monkeypatch.setattr(harness.b.solo, "can_commit", lambda: False)
+    monkeypatch.setattr(harness.b.gateway.chain, "can_commit", lambda: False)
     assert (await harness.b.get(count)).reason == "network.no_quorum"
 
 
@@ -297,7 +297,7 @@ async def test_records_whose_access_cannot_be_logged_are_not_searched(
     count = f"/Observation?patient={liz.hex()}&_summary=count"
     assert (await harness.b.get(count, who=who)).document["total"] == 2
     later(harness)
-    monkeypatch.setattr(harness.b.solo, "can_commit", lambda: False)
+    monkeypatch.setattr(harness.b.gateway.chain, "can_commit", lambda: False)
     reply = await harness.b.get(count, who=who)
     assert reply.document["total"] == 1, "the hospital's own record goes to the local log"
     assert b"search.incomplete" in reply.body
@@ -373,7 +373,7 @@ async def test_unlogged_search_is_not_answered_from_before_a_revocation(
             await harness.revoke(wallet, consent)
         return not is_cut_off
 
-    monkeypatch.setattr(harness.b.solo, "confirm_current", confirm)
+    monkeypatch.setattr(harness.b.gateway.chain, "confirm_current", confirm)
     assert await counts() == [1, 0, 0, before[3]]
     history = await harness.b.get("/Observation/_history", who="service")
     assert history.body.count(b'"resourceType":"Observation"') == 1
@@ -391,7 +391,7 @@ async def test_a_cut_off_node_does_not_report_a_consent_as_active(
         found = (await harness.b.get(search)).document["entry"][0]["resource"]
         paths.append(f"/{found['resourceType']}/{found['id']}")
 
-    monkeypatch.setattr(harness.b.solo, "confirm_current", AsyncMock(return_value=False))
+    monkeypatch.setattr(harness.b.gateway.chain, "confirm_current", AsyncMock(return_value=False))
     assert [(await harness.b.get(each)).status for each in paths] == [503] * 4
     assert (await harness.b.get(paths[1], who="auditor")).status == 200
 

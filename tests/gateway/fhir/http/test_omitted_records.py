@@ -39,7 +39,7 @@ async def test_lists_the_other_records_with_a_warning(
     assert warnings(before) == []
 
     builder = harness.builder(harness.a.staff["service"])
-    ours = () if fault == "no key" else (harness.a.gateway.submitter.recipient,)
+    ours = () if fault == "no key" else (harness.a.gateway.chain.recipient,)
     key = builder.open_category(pseudonym, (recipient(wallet), *ours))
     wrong = replace(key, secret=bytes(32))
     content = json.dumps(observation(f"Patient/{pseudonym.hex()}")).encode()

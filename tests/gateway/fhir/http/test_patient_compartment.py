@@ -46,7 +46,7 @@ def category(harness: Harness, reference: str) -> bytes:
 async def self_report(harness: Harness, wallet: Wallet, resource: Any) -> str:
     """Writes `resource` as the patient, lets hospital B read it, and returns its id."""
     builder = harness.builder(wallet)
-    readers = recipient(wallet), harness.b.gateway.submitter.recipient
+    readers = recipient(wallet), harness.b.gateway.chain.recipient
     key = builder.open_category(wallet.principal, readers)
     record = builder.put(json.dumps(resource).encode(), key)
     await harness.finish(builder)
@@ -79,14 +79,14 @@ async def test_another_hospital_finds_the_records_of_a_merged_patient(harness: H
     old, wallet = await harness.liz()
     (new,) = await write(harness, patient("Liz", "2"))
     await harness.grant(wallet)
-    submitter, staff = harness.a.gateway.submitter, harness.a.staff
-    builder = submitter.builder()
+    chain, staff = harness.a.gateway.chain, harness.a.staff
+    builder = chain.builder()
     change, into = builder.new_case(old), bytes.fromhex(owner(new))
     builder.add(PatientMerge(change, staff["clinician"].principal, into))
     builder.approve_change(change, staff["auditor"])
     for each in (wallet, harness.wallet(into)):
         builder.approve_by(each.principal, each.signing_key)
-    await submitter.commit(builder)
+    await chain.commit(builder)
     assert len(await listed(harness.b, f"/Observation?patient={new}")) == 1
 
 

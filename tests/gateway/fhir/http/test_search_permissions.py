@@ -70,7 +70,7 @@ async def test_denial_hides_the_hospitals_own_records_from_one_clinician(
 
 async def test_finds_a_patient_with_dozens_of_data_periods(harness: Harness) -> None:
     liz, wallet = await harness.liz()
-    for grantee in (harness.a.gateway.submitter.owner, harness.a.staff["clinician"].principal):
+    for grantee in (harness.a.gateway.chain.owner, harness.a.staff["clinician"].principal):
         for first_ms in (0, 30):
             builder = harness.builder(wallet)
             for start_ms in range(first_ms, first_ms + 30, 2):

@@ -166,7 +166,7 @@ async def test_no_type_chain_or_include_lists_all_patients(harness: Harness) -> 
     midwife = {"resourceType": "Practitioner", "name": [{"family": "Midwife"}]}
     reply = await harness.a.post("", transaction(patient("Eve"), midwife))
     treats = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
-    assert not treats.startswith(f"Practitioner/{harness.a.gateway.submitter.owner.hex()}")
+    assert not treats.startswith(f"Practitioner/{harness.a.gateway.chain.owner.hex()}")
     seen = observation(f"Patient/{ids['Ann']}", performer=[{"reference": treats}])
     assert (await harness.a.post("/Observation", seen)).status == 201
 

@@ -220,6 +220,6 @@ async def test_record_index_survives_a_restart_and_can_be_rebuilt(harness: Harne
     assert await record_index.rebuild() == count
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 1
     fresh = type(record_index)(
-        harness.a.gateway.submitter, harness.a.gateway.vault, harness.a.gateway.keyring
+        harness.a.gateway.chain, harness.a.gateway.vault, harness.a.gateway.keyring
     )
     assert len(fresh) == count

@@ -124,7 +124,7 @@ async def test_clinical_resources_never_belong_to_the_organization(
 async def test_hospital_device_cannot_be_reassigned_to_a_patient(
     harness: Harness, known: Known
 ) -> None:
-    assert owner(known.device) == harness.a.gateway.submitter.owner.hex()
+    assert owner(known.device) == harness.a.gateway.chain.owner.hex()
     await write(harness, about("Device", to(known.liz)))
     await harness.settled()
     pump = known.device.partition("/")[2]

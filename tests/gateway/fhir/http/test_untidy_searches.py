@@ -22,7 +22,7 @@ from tests.gateway.http.patients import repaired
 async def permit_a(harness: Harness, person: str) -> None:
     wallet = harness.wallet(bytes.fromhex(owner(person)))
     builder = harness.builder(wallet)
-    builder.grant_consent(wallet.principal, harness.a.gateway.submitter.owner, Provision())
+    builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision())
     await harness.finish(builder)
 
 
@@ -80,7 +80,7 @@ async def test_details_that_a_patient_reports_identify_nobody(harness: Harness) 
     wallet = harness.wallet(bytes.fromhex(owner(mallory)))
     builder, readers = (
         harness.builder(wallet),
-        (recipient(wallet), harness.a.gateway.submitter.recipient),
+        (recipient(wallet), harness.a.gateway.chain.recipient),
     )
     builder.put(json.dumps(claimed).encode(), builder.open_category(wallet.principal, readers))
     await harness.finish(builder)
