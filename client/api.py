@@ -35,11 +35,19 @@ from chain.types import Hash
 from client import endpoints
 from client.builder import TransactionBuilder
 from client.endpoints import Endpoint, Listing
-from client.errors import ApiError, ResponseTooLarge, Tampered
+from client.errors import ApiError, Tampered
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
 from client.models.supply import LotHolders, SupplyAlerts
-from client.transport import Body, Request, Response, RetryPolicy, Transport, unusable
+from client.transport import (
+    DOWNLOAD_BYTES_MAX,
+    Body,
+    Request,
+    Response,
+    RetryPolicy,
+    Transport,
+    unusable,
+)
 from client.verifier import NotVerified, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
@@ -275,10 +283,10 @@ class Client:
         size = (await asyncio.to_thread(path.stat)).st_size
         await self._put(digest, chunks, size)
 
-    async def attachment(self, digest: bytes, *, large: bool = False) -> bytes:
-        """Downloads an attachment of up to 16 MiB, or with `large`, one of any size. Raises
-        `Tampered` if it does not match its hash, and `InvalidMessage` if it is too large."""
-        body = await self._download(Request("GET", f"/v1/attachments/{digest.hex()}", large=large))
+    async def attachment(self, digest: bytes, bytes_max: int | None = None) -> bytes:
+        """Downloads an attachment. Raises `Tampered` if it does not match its hash, and
+        `InvalidMessage` if it exceeds `bytes_max`, which is 16 MiB by default."""
+        body = await self._transport.download(f"/v1/attachments/{digest.hex()}", {}, bytes_max)
         if sha256(body).digest() != digest:
             raise _hash_mismatch()
         return body
@@ -355,14 +363,18 @@ class Client:
         return replace(last, attempts=attempts, from_height=from_height, product_names=names)
 
     async def content(
-        self, record: bytes, version: int | None, purpose: Purpose, *, large: bool = True
+        self,
+        record: bytes,
+        version: int | None,
+        purpose: Purpose,
+        bytes_max: int = DOWNLOAD_BYTES_MAX,
     ) -> bytes:
         """Returns a record's content, which the caller's gateway decrypts after logging the access.
-        Staff read this way because their wallets lack their organization's key. Without `large`,
-        a record above 16 MiB raises `InvalidMessage`."""
+        Staff read this way because their wallets lack their organization's key. A record above
+        `bytes_max` raises `InvalidMessage`."""
         query = {"purpose": purpose} | ({} if version is None else {"version": str(version)})
         path = f"/v1/records/{record.hex()}/content"
-        return await self._download(Request("GET", path, query, large=large))
+        return await self._transport.download(path, query, bytes_max)
 
     async def note_text(self, patient: bytes, digest: bytes) -> str:
         """Returns the text of the note with the hash `digest`, decrypted by the caller's gateway.
@@ -378,7 +390,8 @@ class Client:
 
     async def shipment_file(self, event_id: str) -> bytes:
         """Returns one of the caller's shipments as EPCIS 1.2 XML, from the caller's gateway."""
-        return (await self._get(f"/epcis/shipments/{quote(event_id, safe='')}")).body
+        path = f"/epcis/shipments/{quote(event_id, safe='')}"
+        return await self._transport.download(path, {}, DOWNLOAD_BYTES_MAX)
 
     async def write_fhir(self, transaction: bytes, headers: Mapping[str, str]) -> Any:
         """Posts a FHIR transaction Bundle to the caller's gateway, and returns the response Bundle.
@@ -400,13 +413,6 @@ class Client:
 
     async def _get(self, path: str, query: Mapping[str, str] | None = None) -> Response:
         return await self._transport.call(Request("GET", path, query or {}))
-
-    async def _download(self, request: Request) -> bytes:
-        try:
-            return (await self._transport.call(request)).body
-        except ResponseTooLarge as error:
-            # The author chose the size, so the error must not blame the node.
-            raise InvalidMessage("attachment.too_large", "", error.cause) from None
 
     async def _put(self, digest: bytes, body: Body, size: int) -> None:
         # The node needs the size up front, because it reserves space before reading the body.

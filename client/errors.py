@@ -40,7 +40,3 @@ class ApiError(ClientError):
         super().__init__(code, cause, fix, field)
         self.status = status
         self.attempts = 1
-
-
-class ResponseTooLarge(ApiError):  # noqa: N818 - says what is the matter
-    """The response is larger than the client is willing to hold in memory."""

@@ -13,6 +13,7 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
 from client.errors import ClientError, NotARecipient, Tampered
 from client.models.patients import ListedRecord
+from client.transport import DOWNLOAD_BYTES_MAX
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordContent, RecordEntry
@@ -66,16 +67,18 @@ class RecordReader:
             "record.unknown_version", "the record has no such version", "check the record's history"
         )
 
-    async def open_listed(self, listed: ListedRecord, *, large: bool = True) -> OpenedRecord:
-        """Downloads and decrypts the record version whose ledger entry is `listed`. Without
-        `large`, a record above 16 MiB raises `InvalidMessage`."""
+    async def open_listed(
+        self, listed: ListedRecord, bytes_max: int = DOWNLOAD_BYTES_MAX
+    ) -> OpenedRecord:
+        """Downloads and decrypts the record version whose ledger entry is `listed`. A record above
+        `bytes_max` raises `InvalidMessage`."""
         content = listed.entry.content
         if content is None:
             raise Retracted(
                 "record.retracted", "the record was entered in error", "open an earlier version"
             )
         key = await self.category_key(category_name(listed.id, listed.entry, content))
-        attachment = await self._api.attachment(content.ciphertext, large=large)
+        attachment = await self._api.attachment(content.ciphertext, bytes_max)
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
 
     async def category_key(self, name: CategoryName) -> CategoryKey:

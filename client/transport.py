@@ -24,16 +24,20 @@ import aiohttp
 import msgspec
 from yarl import URL
 
+from chain.errors import InvalidMessage
 from chain.keys import SigningKey
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
-from client.errors import ApiError, ResponseTooLarge
+from client.errors import ApiError
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
 T = TypeVar("T")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
-DOWNLOAD_BYTES_PER_S_MIN: Final = 64 << 10
+"""The size of the largest possible record, when it is encrypted."""
+PROGRESS_BYTES: Final = 64 << 10
+"""A download fails if receiving this many bytes ever takes longer than a request's deadline.
+Otherwise, a node could drag it out forever by sending a byte at a time."""
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
@@ -99,9 +103,8 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 class Request:
     """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
     `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, a
-    larger body is accepted, because a proof lists every change of the validator set. A `large`
-    response can be as large as a record, and has no time limit while it arrives fast enough. A
-    request that is sent `once` is not retried."""
+    larger body is accepted, because a proof lists every change of the validator set. A request
+    that is sent `once` is not retried."""
 
     method: str
     path: str
@@ -110,7 +113,6 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     expected: tuple[int, ...] = ()
     has_proof: bool = False
-    large: bool = False
     streamed: bool = False
     once: bool = False
 
@@ -212,26 +214,53 @@ class Transport:
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Streams the response body at `path`. The caller must check that the body is complete.
 
-        The request is retried until the body begins. After that, a lost connection or a pause
-        longer than the time limit for one attempt raises `ApiError`.
+        The request is retried until the body begins. After that, there is no time limit while the
+        body keeps arriving. A lost connection or a stall raises `ApiError`.
         """
-        response = (await self.call(Request("GET", path, query or {}, streamed=True))).unread
-        if response is None:
-            raise unusable("the response has no content")
+        request = Request("GET", path, query or {}, streamed=True)
+        async with _unread(await self.call(request)) as response:
+            yield self._chunks(response)
 
-        async def chunks() -> AsyncIterator[bytes]:
-            while True:
-                async with asyncio.timeout(self.retry_policy.attempt_s):
+    async def download(
+        self, path: str, query: Mapping[str, str] | None = None, bytes_max: int | None = None
+    ) -> bytes:
+        """Collects the stream at `path`, and starts over if the connection is lost before the
+        deadline. Raises `InvalidMessage` if it exceeds `bytes_max`, which is 16 MiB by default."""
+        request = Request("GET", path, query or {}, streamed=True)
+        limit = RESPONSE_BYTES_MAX if bytes_max is None else bytes_max
+
+        async def attempt(deadline_s: float) -> bytes | None:
+            async with _unread(await self._attempt(request, deadline_s)) as response:
+                try:
+                    return await _collect(self._chunks(response), limit)
+                except ApiError as error:
+                    raise _Retry(error) from None
+
+        body, _ = await self._with_retries(attempt)
+        if body is None:
+            # The author chose the size, so the error must not blame the node.
+            raise InvalidMessage("attachment.too_large", "", f"the content exceeds {limit} bytes")
+        return body
+
+    async def _chunks(self, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+        """Yields the body of `response`. The time that the caller takes is not part of a stall."""
+        limit_s = self.retry_policy.deadline_s
+        size, waited_s = 0, 0.0
+        while True:
+            started_s = time.monotonic()
+            try:
+                async with asyncio.timeout(limit_s - waited_s):
                     chunk = await response.content.readany()
-                if not chunk:
-                    return
-                yield chunk
-
-        try:
-            async with response:
-                yield chunks()
-        except _CONNECTION_ERRORS as error:
-            raise _connection_error(error) from None
+            except TimeoutError:
+                raise _stalled(limit_s) from None
+            except _CONNECTION_ERRORS as error:
+                raise _connection_error(error) from None
+            if not chunk:
+                return
+            size, waited_s = size + len(chunk), waited_s + time.monotonic() - started_s
+            if size >= PROGRESS_BYTES:
+                size, waited_s = 0, 0.0
+            yield chunk
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
         """Sends the request `call`. After a 401 response, signs in again and repeats it once."""
@@ -253,7 +282,7 @@ class Transport:
         body = call.body() if callable(call.body) else call.body
         bearer = {} if token is None else {"Authorization": f"Bearer {token.text}"}
         try:
-            async with asyncio.timeout(left_s) as timeout:
+            async with asyncio.timeout(left_s):
                 response = await self._session.request(
                     call.method,
                     self._url(call.path, call.query),
@@ -265,9 +294,6 @@ class Transport:
                 if call.streamed and response.status == HTTPStatus.OK:
                     return Response(response.status, b"", unread=response)
                 async with response:
-                    if call.large and response.status == HTTPStatus.OK:
-                        postpone = partial(self._postpone, timeout)
-                        return await _read_response(response, DOWNLOAD_BYTES_MAX, postpone)
                     return await _read_response(
                         response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                     )
@@ -282,13 +308,6 @@ class Transport:
         except _CONNECTION_ERRORS as error:
             failure = _connection_error(error)
             raise failure if call.once else _Retry(failure) from None
-
-    def _postpone(self, timeout: asyncio.Timeout, size: int) -> None:
-        """Extends a download's `timeout` by the time that `size` bytes take on the slowest
-        acceptable connection. A download that stalls still fails within one attempt's limit."""
-        latest_s = asyncio.get_running_loop().time() + self.retry_policy.attempt_s
-        earned_s = (timeout.when() or latest_s) + size / DOWNLOAD_BYTES_PER_S_MIN
-        timeout.reschedule(min(earned_s, latest_s))
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
         """Returns an access token, or None for an anonymous client. Signs in again if the cached
@@ -405,27 +424,34 @@ def _jwt_segment(document: Mapping[str, object]) -> str:
     return to_base64url(json.dumps(document, separators=(",", ":")).encode())
 
 
-def unusable(cause: str, kind: type[ApiError] = ApiError) -> ApiError:
+def unusable(cause: str) -> ApiError:
     """Returns the error for a response that this client cannot interpret."""
-    return kind("api.unusable", cause, "check that the address belongs to a Medlock node")
+    return ApiError("api.unusable", cause, "check that the address belongs to a Medlock node")
 
 
-async def _read_response(
-    response: aiohttp.ClientResponse, bytes_max: int, progress: Callable[[int], None] | None = None
-) -> Response:
-    """Reads a body of at most `bytes_max` bytes, and passes each piece's size to `progress`."""
+def _unread(response: Response) -> aiohttp.ClientResponse:
+    if response.unread is None:
+        raise unusable("the response has no content")
+    return response.unread
+
+
+async def _collect(chunks: AsyncIterator[bytes], bytes_max: int) -> bytes | None:
+    """Joins `chunks`. Returns None as soon as they exceed `bytes_max`."""
     body = bytearray()
-    async for piece in response.content.iter_any():
-        body += piece
-        if progress is not None:
-            progress(len(piece))
+    async for chunk in chunks:
+        body += chunk
         if len(body) > bytes_max:
-            raise unusable(f"the response exceeds {bytes_max} bytes", ResponseTooLarge)
+            return None
+    return bytes(body)
+
+
+async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
+    body = await _collect(response.content.iter_any(), bytes_max)
+    if body is None:
+        raise unusable(f"the response exceeds {bytes_max} bytes")
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
-    return Response(
-        response.status, bytes(body), retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX)
-    )
+    return Response(response.status, body, retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX))
 
 
 def _problem(response: Response) -> ApiError:
@@ -473,6 +499,14 @@ def _connection_error(error: BaseException) -> ApiError:
     if isinstance(error, TimeoutError):
         return ApiError(_TIMEOUT, "the node did not respond in time", "try again")
     return ApiError("api.connection_lost", "the connection was lost", "try again")
+
+
+def _stalled(limit_s: float) -> ApiError:
+    return ApiError(
+        _TIMEOUT,
+        f"the download stalled: less than {PROGRESS_BYTES >> 10} KiB arrived in {limit_s:g} s",
+        "check the connection to the node, and try again; on a slow link, use a longer timeout",
+    )
 
 
 def _checked_base(base: str) -> str:

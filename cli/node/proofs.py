@@ -2,12 +2,11 @@
 
 import asyncio
 import os
-import time
 from collections.abc import AsyncGenerator, Generator, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO
 
 import click
 
@@ -29,10 +28,6 @@ from node.maintenance.chain_verification import CHECKED, verify_chain
 from node.operator.directory import Directory
 from node.operator.errors import DownloadInterrupted, InvalidArgument, VerificationFailed
 from storage.unfinished import PARTS
-
-PROGRESS_BYTES: Final = 1 << 16
-"""A chain download fails if receiving this many bytes ever takes longer than `--timeout`.
-Otherwise, a node could drag out the download forever by sending a byte at a time."""
 
 chain = click.Group("chain")
 
@@ -186,18 +181,12 @@ def _download(endpoint: Endpoint, first: int) -> Generator[bytes]:
             endpoint.connect() as (_, transport),
             transport.stream(endpoints.CHAIN_PATH, {"from": str(first)}) as body,
         ):
-            has_begun, size, waited_s = True, 0, 0.0
-            while True:
-                started_s = time.monotonic()
-                async with asyncio.timeout(endpoint.address.timeout_s - waited_s):
-                    piece = await anext(body, b"")
-                size, waited_s = size + len(piece), waited_s + time.monotonic() - started_s
-                if size >= PROGRESS_BYTES:
-                    size, waited_s = 0, 0.0
+            has_begun = True
+            async for piece in body:
                 yield piece
 
     async def read() -> bytes:
-        return await anext(source)
+        return await anext(source, b"")
 
     source = pieces()
     with asyncio.Runner() as runner:

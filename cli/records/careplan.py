@@ -33,6 +33,7 @@ from client.fhir_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
+from client.transport import RESPONSE_BYTES_MAX
 from gateway.fhir.careplans import citations, without_ledger_extensions
 from ledger.ids import owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
@@ -218,7 +219,7 @@ async def _read_candidate(session: Session, record: bytes) -> dict[str, Value] |
     wallet may not read the record, or if the record is too large or not a JSON object."""
     claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
     try:
-        resource = parse(await open_record(session, record, None, claim, large=False))
+        resource = parse(await open_record(session, record, None, claim, RESPONSE_BYTES_MAX))
     except (RecordDenied, NotARecipient, InvalidMessage):
         return None
     except ApiError as error:

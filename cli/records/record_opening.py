@@ -18,6 +18,7 @@ from client.builder import AccessClaim
 from client.errors import ApiError, NotARecipient
 from client.models.patients import ExplainedDecision, ListedRecord
 from client.reading import RecordReader, category_name
+from client.transport import DOWNLOAD_BYTES_MAX
 from ledger.access.decision import Considered
 from ledger.ids import owner_of
 from ledger.schema.fields import Purpose
@@ -47,21 +48,25 @@ class Claim:
 
 
 async def open_record(
-    session: Session, record: bytes, version: int | None, claim: Claim, *, large: bool = True
+    session: Session,
+    record: bytes,
+    version: int | None,
+    claim: Claim,
+    bytes_max: int = DOWNLOAD_BYTES_MAX,
 ) -> bytes:
     """Returns the content of `record` at `version`, or at its current version if that is None.
 
     `claim` says who is reading, for what purpose, and how long to wait for a key grant. Raises if
     access is denied (`RecordDenied`), a clinician uses a node without their gateway
     (`WrongGateway`), no key arrives in time (`KeyGrantTimeout`), or the record cannot be fetched or
-    decrypted. Without `large`, a record above 16 MiB raises `InvalidMessage`.
+    decrypted. A record above `bytes_max` raises `InvalidMessage`.
     """
     if session.wallet.kind == "clinician":
-        return await _read_by_gateway(session, record, version, claim, large=large)
+        return await _read_by_gateway(session, record, version, claim, bytes_max)
     reader = session.reader()
     listed = await reader.listed(record, version)
     if not await _is_logged(session, listed):
-        return (await reader.open_listed(listed, large=large)).content
+        return (await reader.open_listed(listed, bytes_max)).content
     found = await session.api.get(
         endpoints.RECORD_DECISION, record, actor=claim.actor, purpose=claim.purpose
     )
@@ -69,11 +74,11 @@ async def open_record(
         raise _denied(record, found.explanation, found.considered)
     await _log(session, record, claim, found)
     await _await_key(reader, listed, claim.wait_s)
-    return (await reader.open_listed(listed, large=large)).content
+    return (await reader.open_listed(listed, bytes_max)).content
 
 
 async def _read_by_gateway(
-    session: Session, record: bytes, version: int | None, claim: Claim, *, large: bool
+    session: Session, record: bytes, version: int | None, claim: Claim, bytes_max: int
 ) -> bytes:
     if claim.actor != session.wallet.principal:
         raise InvalidArgument(
@@ -81,7 +86,7 @@ async def _read_by_gateway(
             fix="omit --actor, or use that person's wallet",
         )
     try:
-        content = await session.api.content(record, version, claim.purpose, large=large)
+        content = await session.api.content(record, version, claim.purpose, bytes_max)
     except ApiError as error:
         if error.code.startswith(DENIED):
             raise _denied(record, error.cause) from None

@@ -23,7 +23,7 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.transport import DOWNLOAD_BYTES_PER_S_MIN, RetryPolicy, Transport
+from client.transport import PROGRESS_BYTES, RetryPolicy, Transport
 from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
 from client.writing import organization_recipient
@@ -390,28 +390,29 @@ async def test_aborts_oversize_response(
     assert (await failure_of(api.members())).code == "api.unusable"
 
 
-async def test_large_download_is_bounded_and_gains_time_only_while_it_progresses(
-    api: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    content, postponed_s, left_s = bytes(15 * DOWNLOAD_BYTES_PER_S_MIN), [0.0], [0.0]
-    digest = await api.put_attachment(content)
-    reschedule = asyncio.Timeout.reschedule
-
-    def observe(timeout: asyncio.Timeout, when: float | None) -> None:
-        if when is not None:
-            postponed_s.append(when - (timeout.when() or 0))
-            left_s.append(when - asyncio.get_running_loop().time())
-        reschedule(timeout, when)
-
-    monkeypatch.setattr(asyncio.Timeout, "reschedule", observe)
-    assert await api.attachment(digest) == content
-    assert sum(postponed_s) == 0
-    assert await api.attachment(digest, large=True) == content
-    assert sum(postponed_s) > 0
-    assert max(left_s) <= QUICK.attempt_s
-    monkeypatch.setattr("client.transport.DOWNLOAD_BYTES_MAX", len(content) - 1)
+async def test_download_is_bounded(api: Client) -> None:
+    digest = await api.put_attachment(b"content")
+    assert await api.attachment(digest, 7) == b"content"
     with pytest.raises(InvalidMessage, match=r"attachment\.too_large"):
-        await api.attachment(digest, large=True)
+        await api.attachment(digest, 6)
+
+
+@pytest.mark.slow
+async def test_download_starts_over_and_outlasts_the_deadline_while_it_progresses() -> None:
+    content, counts = bytes(12 * PROGRESS_BYTES), [1, 12]
+
+    async def send(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(content))
+        for _ in range(counts.pop(0)):
+            await asyncio.sleep(0.2)
+            writer.write(bytes(PROGRESS_BYTES))
+        writer.close()
+
+    async with await asyncio.start_server(send, "127.0.0.1", 0) as server:
+        base = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with connect(base, None, replace(QUICK, deadline_s=2)) as api:
+            assert await api.attachment(sha256(content).digest()) == content
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"code": 7, "detail": ["x"]}', b"\xff" * 70_000])
@@ -572,7 +573,7 @@ async def test_download_from_a_node_that_falls_silent_times_out(sent: bytes) -> 
     async with await asyncio.start_server(fall_silent, "127.0.0.1", 0) as server:
         base = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         async with (
-            connect(base, None, replace(ONCE, attempt_s=0.5)) as api,
+            connect(base, None, replace(ONCE, deadline_s=0.5)) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
             assert (await failure_of(download(api, bytes(32)))).code == "api.timeout"

@@ -301,7 +301,7 @@ def test_download_that_breaks_or_stalls_continues_after_its_last_block(
         error = medlock.run(*command, "--timeout", "3").error
         released.set()
         assert error["code"] == "E082"
-        assert error["cause"] == "block 5: the node did not respond in time"
+        assert error["cause"] == "block 5: the download stalled: less than 64 KiB arrived in 3 s"
         assert not directory.data_path.exists()
         assert medlock.run(*command).code == 0
     assert requested == [1, 3, 5]

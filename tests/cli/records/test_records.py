@@ -330,7 +330,7 @@ def test_get_downloads_a_record_that_exceeds_the_limit_for_other_responses(
     ("reader", "limit"),
     [
         (None, "client.transport.RESPONSE_BYTES_MAX"),
-        ("hospital-a-doctor", "client.transport.RESPONSE_BYTES_MAX"),
+        ("hospital-a-doctor", "cli.records.careplan.RESPONSE_BYTES_MAX"),
         ("hospital-a-doctor", "gateway.records.reading.WHOLE_BYTES_MAX"),
     ],
 )
