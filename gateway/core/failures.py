@@ -8,6 +8,7 @@ import asyncio
 import logging
 from collections.abc import Iterator
 from functools import partial
+from itertools import islice
 from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
@@ -17,7 +18,7 @@ from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.types import Unsigned
 from gateway.core.chain import Chain
-from gateway.core.retry import run_with_retries
+from gateway.core.retry import backoff, run_with_retries
 from gateway.database import Database
 from gateway.database.encrypted_map import EncryptedMap
 from limits.table import FairTable
@@ -97,7 +98,7 @@ class Failures:
                 self._chain, lambda: self._storage.put(_POSITION.encode(place), raw)
             )
         attempts = 1 if known is None else known.attempts + 1
-        pause_s = min(RETRY_S_MIN * 2 ** min(attempts - 1, 16), RETRY_S_MAX)
+        pause_s = next(islice(backoff(RETRY_S_MIN, RETRY_S_MAX), attempts - 1, None))
         due_s = asyncio.get_running_loop().time() + pause_s
         self._waiting.put(sender, place, _PendingRetry(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1

@@ -20,7 +20,7 @@ from chain.block import BLOCK
 from chain.transaction import BODY, SIGNED
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.failures import FailurePosition, Failures
-from gateway.core.retry import run_with_retries
+from gateway.core.retry import backoff, run_with_retries
 from gateway.database import DatabaseProblem
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Busy, FollowedAction, FreshBlock
@@ -354,7 +354,7 @@ class Follower:
         """Passes `block` to `consumer`, retrying with exponential backoff while there is no quorum
         or database. Other `Busy` errors can be permanent (such as an attachment that is never
         found), so they are retried only until the event loop time `busy_until_s`."""
-        pause_s = RETRY_S_MIN
+        pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             try:
                 return await consumer.consume(block)
@@ -366,8 +366,7 @@ class Follower:
                     "%s is waiting at height %d: %s", consumer.name, block.height, unavailable.code
                 )
             self._changed.set()
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            await asyncio.sleep(next(pauses))
 
 
 async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -> bool:

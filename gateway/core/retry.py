@@ -1,7 +1,7 @@
-"""Helpers that let background tasks wait for the database instead of stopping the node."""
+"""Helpers that let background tasks wait and retry instead of stopping the node."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -13,6 +13,14 @@ RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 2.0
 
 T = TypeVar("T")
+
+
+def backoff(first_s: float, longest_s: float) -> Iterator[float]:
+    """Yields the pause before each retry, without end. It doubles from `first_s` to `longest_s`."""
+    pause_s = first_s
+    while True:
+        yield pause_s
+        pause_s = min(2 * pause_s, longest_s)
 
 
 async def watch(chain: Chain, database: Database) -> None:
@@ -40,10 +48,9 @@ async def watch(chain: Chain, database: Database) -> None:
 async def run_with_retries(chain: Chain, work: Callable[[], T]) -> T:
     """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. Nothing is
     logged here, because the database object already logs each error and shows it in the status."""
-    pause_s = RETRY_S_MIN
+    pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
     while True:
         try:
             return await chain.in_thread(work)
         except DatabaseProblem:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            await asyncio.sleep(next(pauses))

@@ -27,6 +27,7 @@ from gateway.core.follower import (
     RETRY_S_MIN,
     BlockReader,
 )
+from gateway.core.retry import backoff
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.index.search.stamps import stamp_groups, stamp_row
 from gateway.keys.rights import IDENTITY_ACTIONS
@@ -365,7 +366,7 @@ class Visibility:
 
     async def _catch_up(self) -> None:
         step = partial(self._step, self._chain.tip().height, self._chain.next_block_ms())
-        pause_s = RETRY_S_MIN
+        pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             try:
                 if not await self._chain.in_thread(step):
@@ -378,8 +379,7 @@ class Visibility:
                     self.height,
                     in_short(error),
                 )
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RETRY_S_MAX)
+                await asyncio.sleep(next(pauses))
 
     def _step(self, tip: int, at_ms: int) -> bool:
         """Does one batch of the work of updating the permission tables to the height `tip` and the

@@ -17,6 +17,7 @@ import msgspec
 
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
+from gateway.core.retry import backoff
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of
@@ -59,7 +60,7 @@ class PatientWebhook:
         body = msgspec.json.encode(
             {"height": block.height, "patients": sorted(each.hex() for each in patients)}
         )
-        pause_s = RETRY_S_MIN
+        pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
         while patients and self.wants(block):
             self.problem = await self._post(body)
             if self.problem is None:
@@ -67,8 +68,7 @@ class PatientWebhook:
             _LOG.warning(
                 "gateway.patient_webhook failed at height %d: %s", block.height, self.problem
             )
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            await asyncio.sleep(next(pauses))
 
     def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
         with self._chain.snapshot() as state:

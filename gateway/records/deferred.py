@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.core.chain import Chain, NoQuorum
+from gateway.core.retry import backoff
 from gateway.records.local_log import LocalLog, LocalLogBroken
 from ledger.access import patient_queries
 from ledger.actions import ACTION
@@ -56,15 +57,16 @@ class DeferredAccesses:
 
     async def run(self) -> None:
         """Commits locally logged reads whenever there is a quorum, until canceled."""
-        pause_s = POLL_S
+        pauses = backoff(POLL_S, RETRY_S_MAX)
         while True:
             try:
                 if self._chain.can_commit():
                     await self.commit_all(GATHER_MS)
                     self._report(None)
-                pause_s = POLL_S
+                pauses = backoff(POLL_S, RETRY_S_MAX)
+                pause_s = next(pauses)
             except (NoQuorum, Busy):
-                pause_s = min(2 * pause_s, RETRY_S_MAX)
+                pause_s = next(pauses)
             except LineRejectedError as error:
                 self._report(f"the ledger rejected a line of the local log: {error.code}")
                 pause_s = RETRY_S_MAX

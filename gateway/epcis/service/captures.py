@@ -24,7 +24,7 @@ from client.epcis.outsiders import check_return, is_return, with_file
 from client.epcis.planning import CaptureOptions, PlannedEvent, transactions
 from client.event_capture import CapturedEvent, readers_category
 from gateway.core.chain import Chain, NoQuorum
-from gateway.core.retry import run_with_retries
+from gateway.core.retry import backoff, run_with_retries
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, of_rejection
 from gateway.epcis.service.composing import Composer
@@ -363,14 +363,13 @@ class Captures:
 
 async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
     """Runs `work`, retrying with exponential backoff while the network or node is unavailable."""
-    pause_s = RETRY_S_MIN
+    pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
     while True:
         try:
             return await work()
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, RETRY_S_MAX)
+        await asyncio.sleep(next(pauses))
 
 
 def _size(job: Job) -> int:

@@ -25,7 +25,7 @@ from chain.errors import InvalidMessage
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
 from gateway.core.chain import Chain
-from gateway.core.retry import run_with_retries
+from gateway.core.retry import backoff, run_with_retries
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
@@ -346,7 +346,8 @@ class Subscriptions:
             subscription=subscription.id.hex(),
         )
         body = await self._chain.in_thread(lambda: canonical(document))
-        pause_s, attempts, since_ms = RETRY_S_MIN, 0, self._chain.clock.wall_ms()
+        pauses = enumerate(backoff(RETRY_S_MIN, RETRY_S_MAX), 1)
+        since_ms = self._chain.clock.wall_ms()
         while True:
             code, detail = await self._attempt(session, subscription, body)
             if not code:
@@ -354,14 +355,13 @@ class Subscriptions:
                 return True
             if code == "epcis.receiver_413" and len(events) > 1:
                 return False
-            attempts += 1
+            attempts, pause_s = next(pauses)
             next_ms = self._chain.clock.wall_ms() + int(pause_s * 1_000)
             self._delivery_errors[subscription.id] = DeliveryError(
                 code, detail, attempts, since_ms, next_ms
             )
             _LOG.info("a webhook delivery failed and will be retried: %s", code)
             await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     async def _attempt(
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
