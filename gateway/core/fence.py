@@ -1,4 +1,4 @@
-"""Keeps a write that depends on a lookup from being stored twice (ADR 0061).
+"""Keeps a write that depends on a lookup from being stored twice (ADR 0059).
 
 A write that times out may still be committed. Its repeat would find nothing, and create the same
 patient or resource under another ID. Such a write therefore carries the member's fencing token, and
@@ -6,7 +6,8 @@ the ledger rejects it once the token has changed. After a start or an unknown ou
 replaces the token before the next lookup, so an earlier write is either found or never committed.
 """
 
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import BuiltTransaction
@@ -27,6 +28,9 @@ SUPERSEDED: Final = NodeWarning(
     "run one gateway for each member: stop one of the two nodes, and restart the other",
 )
 _PREFIX_BYTES: Final = TOKEN_BYTES // 2
+_ATTEMPTS_MAX: Final = 3
+
+T = TypeVar("T")
 
 
 class Fence:
@@ -59,6 +63,17 @@ class Fence:
                     await self._replace()
         await self._index_status.wait_until_resumed()
         return token
+
+    async def run(self, write: Callable[[bytes], Awaitable[T]]) -> T:
+        """Calls `write` with the token, and starts over if the token is replaced meanwhile. Raises
+        `Busy` if that keeps happening."""
+        for _ in range(_ATTEMPTS_MAX):
+            try:
+                return await write(await self.token())
+            except Rejected as rejection:
+                if rejection.code != FENCED:
+                    raise
+        raise Busy("gateway.busy", "other writes keep timing out, which makes this one start over")
 
     async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:
         """Commits a transaction that carries `token`. Raises `Rejected` with the code `FENCED` if
@@ -105,4 +120,6 @@ class Fence:
 def _may_still_commit(error: BaseException) -> bool:
     if isinstance(error, NoQuorum):
         return error.submitted
-    return not isinstance(error, Rejected | InvalidMessage | Busy)
+    if isinstance(error, InvalidMessage):  # Other nodes have their own clocks and software.
+        return error.code in {"transaction.expired", "transaction.failed"}
+    return not isinstance(error, Rejected | Busy)

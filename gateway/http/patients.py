@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -170,15 +171,18 @@ async def merge_patients(call: Call) -> web.Response:
     gateway, caller = gateway_of(call), call.authenticated
     is_feed = caller.kind == "service" and caller.principal in gateway.identity_feeds
     pair = (body.patient, body.into)
-    await gateway.indexed()
-    with _as_problems():
+
+    async def merge(token: bytes) -> bytes:
+        await gateway.indexed()
         # Comparing reveals content, so a denied caller skips it and gets the ledger's rejection.
         records = await call.backend.in_thread(lambda: _readable_patients(call, *pair))
         if records is not None:
             await gateway.reader.open(Requester(caller.principal, "TREAT"), records)
             await call.backend.in_thread(lambda: gateway.known_patients.check_mergeable(*pair))
-        change = await gateway.repairs.merge(*pair, None if is_feed else caller.principal)
-    return _proposed(call, change)
+        return await gateway.repairs.merge(*pair, None if is_feed else caller.principal, token)
+
+    with _as_problems():
+        return _proposed(call, await gateway.fence.run(merge))
 
 
 @PATIENT_ROUTES.route(
@@ -197,9 +201,10 @@ async def join_patients(call: Call) -> web.Response:
     patient has either agreed or had time to object.
     """
     body = from_document(Merge, await read_document(call.request))
-    repairs, caller = gateway_of(call).repairs, call.authenticated.principal
+    gateway, caller = gateway_of(call), call.authenticated.principal
+    join = partial(gateway.repairs.join, body.patient, body.into, caller)
     with _as_problems():
-        return _proposed(call, await repairs.join(body.patient, body.into, caller))
+        return _proposed(call, await gateway.fence.run(join))
 
 
 def _proposed(call: Call, change: bytes) -> web.Response:
@@ -221,10 +226,10 @@ async def separate_patients(call: Call) -> web.Response:
     A privacy officer must approve. The gateway then moves the second person's records.
     """
     body = from_document(Separate, await read_document(call.request))
+    gateway, caller = gateway_of(call), call.authenticated.principal
+    separate = partial(gateway.repairs.separate, body.patient, body.other, body.records, caller)
     with _as_problems():
-        proposed = await gateway_of(call).repairs.separate(
-            body.patient, body.other, body.records, call.authenticated.principal
-        )
+        proposed = await gateway.fence.run(separate)
     return call.reply(ProposedSeparation(*proposed))
 
 

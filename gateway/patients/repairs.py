@@ -20,7 +20,6 @@ from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.errors import Denied, Unavailable
-from gateway.core.fence import Fence
 from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
@@ -100,7 +99,11 @@ class _Record:
 
 class PatientRepairs:
     """Proposes merges, separations and joins on behalf of staff. It is also the block consumer that
-    moves records to their new pseudonym."""
+    moves records to their new pseudonym.
+
+    A repeated proposal returns the existing identity change. Each proposal therefore takes the
+    `token` that `Fence.token` returned before the caller's first lookup.
+    """
 
     name = "moves"
     kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
@@ -111,36 +114,53 @@ class PatientRepairs:
         vault: Vault,
         reader: AuditedReader,
         writer: RecordWriter,
-        fence: Fence,
     ) -> None:
         self._chain = chain
         self._vault = vault
         self._reader = reader
         self._writer = writer
-        self._fence = fence
-        self._separating = Turns()
+        self._proposing = Turns()
 
-    async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
+    async def merge(self, patient: bytes, into: bytes, actor: bytes | None, token: bytes) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
-        `actor` is None for an admission feed. If a feed repeats a merge, the ID of the existing
-        change is returned. Raises `Rejected`, `NoQuorum` or `Busy`."""
-        token = await self._fence.token()
+        `actor` is None for an admission feed. Raises `Rejected`, `NoQuorum` or `Busy`."""
+
+        def find() -> bytes | None:
+            if actor is None:
+                return self._feeds_merge(patient, into)
+            return self._undecided("merge", patient, into, actor)
+
+        async with self._proposing:
+            if change := await self._chain.in_thread(find):
+                return change
+            proposal = PatientMerge(self._chain.builder().new_case(patient), actor, into)
+            await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
+        return proposal.change
+
+    def _feeds_merge(self, patient: bytes, into: bytes) -> bytes | None:
+        """Returns the ID of the merge that an admission feed would only repeat, if any."""
         state = decoded(self._chain.state)
-        for link in links_of(state, patient) if actor is None else ():
+        for link in links_of(state, patient):
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
                 return link.change
-        if actor is None and not are_separated(state, patient, into):
-            proposed = await self._chain.in_thread(lambda: self._changes(patient, "merge"))
-            for change, entry in proposed:
+        if not are_separated(state, patient, into):
+            for change, entry in self._changes(patient, "merge"):
                 is_feeds = entry.proposer.principal == self._chain.wallet.principal
                 if is_feeds and entry.patients[1] == into:
                     return change
-        change = self._chain.builder().new_case(patient)
-        proposal = PatientMerge(change, actor, into)
-        await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
-        return change
+        return None
 
-    async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:
+    def _undecided(
+        self, kind: ChangeKind, patient: bytes, into: bytes, actor: bytes
+    ) -> bytes | None:
+        """Returns the ID of the same proposal by `actor`, if one has yet to take effect."""
+        for change, entry in self._changes(patient, kind):
+            is_same = (entry.proposer.principal, entry.patients[1]) == (actor, into)
+            if is_same and entry.status in {"proposed", "waiting"}:
+                return change
+        return None
+
+    async def join(self, patient: bytes, into: bytes, actor: bytes, token: bytes) -> bytes:
         """Proposes to move this hospital's records about `patient` to `into`, the same person's
         pseudonym from another hospital. Returns the ID of the identity change.
 
@@ -171,13 +191,13 @@ class PatientRepairs:
             differing = [unproven(one, other, now_ms) for other in card or [{}]]
             if all(differing):
                 raise AnotherPerson(min(differing, key=len))
-        for change, entry in await in_thread(lambda: self._changes(patient, "join")):
-            is_same = (entry.proposer.principal, entry.patients[1]) == (actor, into)
-            if is_same and entry.status in {"proposed", "waiting"}:
+        async with self._proposing:
+            if change := await in_thread(lambda: self._undecided("join", patient, into, actor)):
                 return change
-        corrections = await self._corrections(actor, [each for each, _ in own])
-        change = self._chain.builder().new_case(patient)
-        await self._chain.commit_actions(PatientJoin(change, actor, into, corrections))
+            corrections = await self._corrections(actor, [each for each, _ in own])
+            change = self._chain.builder().new_case(patient)
+            proposal = PatientJoin(change, actor, into, corrections)
+            await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
         return change
 
     async def _patients(
@@ -205,7 +225,12 @@ class PatientRepairs:
         )[-CORRECTIONS_MAX:]
 
     async def separate(
-        self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
+        self,
+        patient: bytes,
+        other: bytes | None,
+        chosen: Collection[bytes],
+        actor: bytes,
+        token: bytes,
     ) -> Separation:
         """Proposes, on behalf of `actor`, to move the `chosen` records and related ones from the
         pseudonym `patient` to `other`, or to a new patient if `other` is None.
@@ -228,17 +253,22 @@ class PatientRepairs:
         stored = (StoredRecord(it, first[it], _resource(opened[it, n].content)) for it, n in opened)
         division = await self._chain.in_thread(lambda: separate_records([*stored], chosen))
         moved, changes = sorted(division.moved), []
-        async with self._separating:
+        async with self._proposing:
             for start in range(0, len(moved) or 1, MOVED_RECORDS_MAX):
                 part = tuple(moved[start : start + MOVED_RECORDS_MAX])
-                change, other = await self._propose(patient, other, part, actor)
+                change, other = await self._propose(patient, other, part, actor, token)
                 changes.append(change)
         assert other is not None, "a proposed separation names the other patient"
         unclear = (*division.unclear, *(each.id for each in unexamined))
         return Separation(changes[0], other, division.moved, unclear)
 
     async def _propose(
-        self, patient: bytes, other: bytes | None, records: tuple[bytes, ...], actor: bytes
+        self,
+        patient: bytes,
+        other: bytes | None,
+        records: tuple[bytes, ...],
+        actor: bytes,
+        token: bytes,
     ) -> tuple[bytes, bytes]:
         """Proposes a separation that moves `records` to `other`, or to a new patient if that is
         None. Returns the IDs of the identity change and of that patient. If the same proposal is
@@ -252,7 +282,9 @@ class PatientRepairs:
         new = [self._writer.new_patient()] if other is None else []
         change = self._chain.builder().new_case(patient)
         proposal = PatientSeparate(change, actor, other or new[0].principal, records)
-        await self._writer.write([], lambda draft: draft.builder.add(proposal), patients=new)
+        await self._writer.write(
+            [], lambda draft: draft.builder.add(proposal), patients=new, token=token
+        )
         return change, proposal.other
 
     def wants(self, block: FollowedBlock) -> bool:

@@ -30,6 +30,7 @@ WarningCode = Literal[
     "gateway.webhook",
     "gateway.subscriptions",
     "gateway.old_database",
+    "gateway.superseded",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

@@ -25,7 +25,6 @@ from cli.importing.spool import Spool
 from cli.output import SHOW_PROGRESS_AFTER_S
 from client.transport import Request, Response, Transport
 from gateway.core import index_status
-from gateway.core.chain import VALIDITY_MS
 from gateway.database.errors import DatabaseProblem
 from ledger.queries import record
 from ledger.schema.record import RECORD
@@ -463,7 +462,7 @@ async def test_files_that_change_while_a_transaction_awaits_a_quorum_double_noth
     assert list(importer.versions().values()) == [1] * 3
 
 
-async def test_id_of_a_lost_transaction_is_free_once_that_has_expired(
+async def test_id_of_a_lost_transaction_is_free_at_once(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def loses(*_: Any) -> bytes:
@@ -475,9 +474,6 @@ async def test_id_of_a_lost_transaction_is_free_once_that_has_expired(
         patch.setattr(harness.a.solo, "submit", loses)
         patch.setattr(harness.a.solo, "committed", times_out)
         assert (await harness.a.put("/Practitioner/d", doctor)).status == 503
-    held = await harness.a.put("/Practitioner/d", doctor)
-    assert (held.status, b"record.unconfirmed" in held.body) == (503, True)
-    harness.clock.now_s += VALIDITY_MS / 1_000 + 1
     assert (await harness.a.put("/Practitioner/d", doctor)).status == 201
 
 
