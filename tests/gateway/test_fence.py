@@ -99,7 +99,8 @@ class Delay:
 async def ask(ward: Ward, method: str, path: str, resource: Any = None, **more: Any) -> bool:
     body = {} if resource is None else {"resource": resource}
     reply = await ward.harness.a.ask(method, path, **body, **more)
-    assert reply.status in {200, 201, 204, 503}, reply.body
+    done = {204, 404, 410} if method == "DELETE" else {200, 201}
+    assert reply.status in {*done, 503}, reply.body
     return reply.status != 503
 
 

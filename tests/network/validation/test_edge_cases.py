@@ -81,6 +81,7 @@ LISTS = (
 )
 RACE_CODES = {
     "access.local_log_broken",
+    "gateway.fenced",
     "key.granted_already",
     "principal.exists",
     "supply.event_exists",
