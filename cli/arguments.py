@@ -159,7 +159,7 @@ def check_peer_address(text: str) -> None:
     try:
         check_node_address(text, "address")
     except InvalidMessage as error:
-        raise InvalidArgument(f"invalid --address {text}: {error.cause}") from None
+        raise InvalidArgument(f"invalid --address {text}: {error.cause}", origin=error) from None
     if split_address(text)[0] in {"0.0.0.0", "::"}:  # noqa: S104 - rejected here
         raise InvalidArgument(
             f"peers cannot connect to the wildcard address {text}", fix="pass --address HOST:PORT"

@@ -1,17 +1,16 @@
 """Converts exceptions from other packages to errors with a code, a cause and a fix."""
 
-from http import HTTPStatus
 from typing import Final
 
-from chain.errors import InvalidMessage, Rejected
-from client.errors import ApiError, ClientError, NotARecipient, Tampered, WalletError
-from client.verifier import NotVerified
+from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
+from client.errors import ApiError, NotARecipient, WalletError
 from ledger.codes import REJECTIONS
 from node.operator.errors import (
     CommitTimeout,
     FileUnusable,
     InternalError,
     InvalidArgument,
+    InvalidSetting,
     MalformedFile,
     NodeBusy,
     NodeUnreachable,
@@ -29,12 +28,19 @@ from node.operator.errors import (
 )
 from storage.errors import StoreProblem
 
-_ERROR_BY_STATUS: Final = (
-    ({HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}, NotAuthorized),
-    ({HTTPStatus.NOT_FOUND, HTTPStatus.GONE}, NotFound),
-    ({HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE}, NodeBusy),
-    ({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.GATEWAY_TIMEOUT}, CommitTimeout),
-)
+_ERRORS: Final[dict[int, type[OperatorError]]] = {
+    error.kind.exit_code: error
+    for error in (
+        RequestRejected,
+        InvalidArgument,
+        InvalidSetting,
+        NodeBusy,
+        NotAuthorized,
+        CommitTimeout,
+        VerificationFailed,
+    )
+}
+"""The most general error for each exit status."""
 
 _NOT_READ: Final = "the wallet needs a passphrase, and none could be read"
 _WHY: Final = {
@@ -90,41 +96,20 @@ _FIX: Final = {
 """Advice that names a `medlock` command, by error code. It replaces the API error's own fix."""
 
 
-def explain(error: Exception) -> OperatorError:
+def explain(error: Exception) -> OperatorError:  # noqa: PLR0911 - one branch per error type
     """Converts any exception raised by a command to an `OperatorError` for display."""
     match error:
         case OperatorError():
             return error
-        case ApiError():
-            return _client(_api_error_type(error), error)
-        case ClientError():
-            return _client(_client_error_type(error), error)
+        case Rejected():
+            return rejection_error(error.code, error.field)
         case StoreProblem():
             return store_error(error)
+        case MedlockError():
+            why, fix = _WHY.get(error.code), _FIX.get(error.code, error.fix)
+            return _error_type(error)(str(error), why=why, fix=fix, origin=error)
         case ExceptionGroup():
             return explain(error.exceptions[0])
-        case _:
-            return _other(error)
-
-
-def rejection_error(code: str, field: str, node_text: str = "") -> OperatorError:
-    """Returns the error to show when the ledger rejects a transaction with `code` at `field`.
-    `node_text`, if given, is the node's explanation, which replaces the standard one for `code`."""
-    rule = REJECTIONS.get(code)
-    location = f" at {field}" if field else ""
-    return TransactionRejected(
-        f"rejected: {code}{location}",
-        why=node_text or (rule.rule if rule else None),
-        fix=_FIX.get(code, rule.fix if rule else None),
-    )
-
-
-def _other(error: Exception) -> OperatorError:
-    match error:
-        case InvalidMessage():
-            return MalformedFile(_at(error.code, error.field, error.cause))
-        case Rejected():
-            return TransactionRejected(_at(f"rejected: {error.code}", error.field, ""))
         case OSError():
             prefix = f"{error.filename}: " if error.filename else ""
             return FileUnusable(f"{prefix}{error.strerror or type(error).__name__}")
@@ -132,37 +117,33 @@ def _other(error: Exception) -> OperatorError:
             return InternalError(f"unexpected {type(error).__name__}")
 
 
-def _client(kind: type[OperatorError], error: ClientError) -> OperatorError:
-    cause = _at(error.code, error.field, error.cause)
-    return kind(cause, why=_WHY.get(error.code), fix=_FIX.get(error.code, error.fix))
+def rejection_error(code: str, field: str, node_text: str = "") -> OperatorError:
+    """Returns the error to show when the ledger rejects a transaction with `code` at `field`.
+    `node_text`, if given, is the node's explanation, which replaces the standard one for `code`."""
+    rule = REJECTIONS.get(code)
+    rejection = Rejected(code, field)
+    return TransactionRejected(
+        f"rejected: {rejection}",
+        why=node_text or (rule.rule if rule else None),
+        fix=_FIX.get(code, rule.fix if rule else None),
+        origin=rejection,
+    )
 
 
-def _client_error_type(error: ClientError) -> type[OperatorError]:
+def _error_type(error: MedlockError) -> type[OperatorError]:  # noqa: PLR0911 - a table
+    """Returns the class whose number and default advice fit `error` best."""
     match error:
+        case InvalidMessage():
+            return MalformedFile
         case WalletError():
             return WalletLocked
         case NotARecipient():
             return RecordDenied
-        case Tampered() | NotVerified():
-            return VerificationFailed
+        case ApiError(status=0) if error.kind is not Kind.USAGE:
+            return ResponseTimeout if error.code == ResponseTimeout.code else NodeUnreachable
+        case ApiError(kind=Kind.INTERNAL):
+            return UnexpectedResponse
+        case MedlockError(kind=Kind.MISSING | Kind.GONE):
+            return NotFound
         case _:
-            return RequestRejected
-
-
-def _api_error_type(error: ApiError) -> type[OperatorError]:
-    """Returns the error class for an API error's HTTP status (0 if there was no response)."""
-    if error.code in {"api.url", "api.other_address"}:
-        return InvalidArgument
-    if error.status == 0:
-        return ResponseTimeout if error.code == "api.timeout" else NodeUnreachable
-    for statuses, kind in _ERROR_BY_STATUS:
-        if error.status in statuses:
-            return kind
-    return (
-        UnexpectedResponse if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR else RequestRejected
-    )
-
-
-def _at(code: str, field: str, cause: str) -> str:
-    location = f" at {field}" if field else ""
-    return f"{code}{location}: {cause}" if cause else f"{code}{location}"
+            return _ERRORS[error.kind.exit_code]

@@ -145,9 +145,7 @@ def print_error(error: OperatorError, *, as_json: bool) -> int:
     if as_json:
         text = _escaped(json.dumps(error.document(), ensure_ascii=False))
     else:
-        text = _sanitize(
-            f"error[{error.code}] {error.cause}\n  why: {error.why}\n  fix: {error.fix}"
-        )
+        text = _sanitize(f"error{error}\n  why: {error.why}\n  fix: {error.fix}")
     try:
         click.echo(text, err=True)
     except OSError:

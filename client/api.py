@@ -26,7 +26,7 @@ from chain.block import Header
 from chain.certificate import Certificate
 from chain.codec import Codec, Record
 from chain.document import from_document
-from chain.errors import InvalidMessage
+from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
 from chain.lineage import Checkpoint, Lineage
@@ -200,7 +200,8 @@ class Client:
         built = builder.sign(await self.signing_ms(time.time_ns() // 1_000_000) + VALIDITY_MS)
         outcome = await self.submit(built.raw, built.attachments)
         if (result := outcome.result) is not None and not result.ok:
-            raise ApiError(result.code, "the ledger rejected the transaction", field=result.field)
+            cause = "the ledger rejected the transaction"
+            raise ApiError(result.code, cause, field=result.field, status=Kind.REJECTED.status)
         return outcome.receipt or await self.receipt(built.id)
 
     async def receipt(self, transaction_id: bytes) -> bytes:

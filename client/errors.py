@@ -4,28 +4,41 @@ Malformed input raises `chain.errors.InvalidMessage`. These errors are for well-
 cannot be used, and for errors from a node. No message contains a secret or clinical content.
 """
 
+from typing import Final
 
-class ClientError(Exception):
-    """The base of all client errors. `code` is stable, and `field` names the input at fault."""
+from chain.errors import Kind, MedlockError
 
-    def __init__(self, code: str, cause: str, fix: str = "", field: str = "") -> None:
-        super().__init__(f"{code}: {cause}")
-        self.code = code
-        self.cause = cause
-        self.fix = fix
-        self.field = field
+_KINDS: Final = {
+    "api.connection_lost": Kind.OUTCOME_UNKNOWN,
+    "api.other_address": Kind.USAGE,
+    "api.timeout": Kind.OUTCOME_UNKNOWN,
+    "api.url": Kind.USAGE,
+}
+
+
+class ClientError(MedlockError):
+    """The base of all client errors."""
+
+    kind = Kind.INVALID
+    is_private = True
 
 
 class WalletError(ClientError):
     """The wallet file is unreadable or the passphrase is wrong."""
 
+    kind = Kind.DENIED
+
 
 class NotARecipient(ClientError):  # noqa: N818 - says what is the matter
     """The content is not sealed to any key in this wallet."""
 
+    kind = Kind.DENIED
+
 
 class Tampered(ClientError):  # noqa: N818 - says what is the matter
     """The content differs from what its author sealed."""
+
+    kind = Kind.CORRUPT
 
 
 class ApiError(ClientError):
@@ -37,6 +50,7 @@ class ApiError(ClientError):
     def __init__(
         self, code: str, cause: str, fix: str = "", field: str = "", *, status: int = 0
     ) -> None:
+        self.kind = _KINDS.get(code, Kind.of(status) if status else Kind.UNAVAILABLE)
         super().__init__(code, cause, fix, field)
         self.status = status
         self.attempts = 1

@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 
 from chain.block import Header
 from chain.certificate import NEEDS_STATEMENT, Certificate
-from chain.errors import InvalidMessage
+from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint, LineageStep, check_certified
 from chain.receipt import RECEIPT, Verified
@@ -31,6 +31,8 @@ _FIXES: Final = {
 class NotVerified(ClientError):  # noqa: N818 - says what is the matter
     """An invalid receipt or state proof. `code` names the failed check, and `field` the
     location."""
+
+    kind = Kind.CORRUPT
 
 
 def verify_receipt(

@@ -91,9 +91,10 @@ def settings() -> Iterator[str]:
 def errors() -> Iterator[str]:
     yield "# Error codes"
     yield "## Command errors"
-    for code, error in sorted(ERRORS.items()):
-        yield f"### {code}: {error.cause}"
-        details = f"- Reason: {error.why}\n- Fix: {error.fix}\n- Exit status: {error.exit_code:d}"
+    for number, error in sorted(ERRORS.items()):
+        yield f"### {number}: {error.cause}"
+        yield f"Default code: `{error.code}`. Exit status: {error.kind.exit_code}."
+        details = f"- Reason: {error.why}\n- Fix: {error.fix}"
         yield details.replace("<", "&lt;")  # Markdown would treat <principal> as an HTML tag.
     for title, meaning, codes in (
         ("Rejected transactions", "The transaction violates a rule and has no effect.", REJECTIONS),

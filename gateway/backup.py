@@ -186,4 +186,4 @@ def gateway_database(
         fix = problem.fix
         if new_key is not None and problem.code == "database.wrong_key":
             fix = "delete the database first, as for a rebuild"
-        raise FileUnusable(problem.description, why=problem.code, fix=fix) from None
+        raise FileUnusable(problem.description, why=problem.code, fix=fix, origin=problem) from None

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from chain.errors import InvalidMessage, MedlockError, Rejected
 from ledger.explanation import Explanation
 from ledger.governance.codes import GOVERNANCE_REJECTIONS
 from ledger.identity.recovery_codes import RECOVERY_REJECTIONS
@@ -813,3 +814,13 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
 )
 """Explanations for the error codes that keep a transaction out of blocks, because it is malformed,
 too large, expired or unsigned."""
+
+
+def explanation_of(error: MedlockError) -> Explanation:
+    """Returns the ledger's explanation of an invalid or rejected transaction, or the cause and the
+    fix of any other error."""
+    if isinstance(error, Rejected):
+        return REJECTIONS.get(error.code, Explanation("the ledger's rules do not allow this", ""))
+    if isinstance(error, InvalidMessage):
+        return INVALID.get(error.code, Explanation("the message is invalid", ""))
+    return Explanation(error.cause, error.fix)

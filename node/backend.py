@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from chain.block import Result
 from chain.codec import Value
+from chain.errors import Kind, MedlockError
 from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
 from client.models.node import ActivitySample, NodeStatus, PeerStatus
@@ -24,13 +25,13 @@ from storage.protocols import Store
 T = TypeVar("T")
 
 
-class Busy(Exception):  # noqa: N818 - a state, not an error
+class Busy(MedlockError):  # noqa: N818 - names the condition
     """The node is temporarily overloaded. The caller should retry after `retry_after_s`."""
 
+    kind = Kind.UNAVAILABLE
+
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
-        super().__init__(code)
-        self.code = code
-        self.cause = cause
+        super().__init__(code, cause)
         self.retry_after_s = retry_after_s
 
 
@@ -41,12 +42,12 @@ class CopiesRemainError(Exception):
     code = "erasure.withheld"
 
 
-class NotReady(Exception):  # noqa: N818 - a state, not an error
-    """Raised when the node could not currently vote on a block. `cause` gives the reason."""
+class NotReady(MedlockError):  # noqa: N818 - names the condition
+    """Raised when the node could not currently vote on a block."""
 
-    def __init__(self, cause: str) -> None:
-        super().__init__(cause)
-        self.cause = cause
+    code, kind = "node.not_ready", Kind.UNAVAILABLE
+    fix = "run medlock why-stalled to see which votes are missing"
+    retry_after_s = 1
 
 
 @dataclass(frozen=True, slots=True)

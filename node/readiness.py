@@ -137,7 +137,7 @@ class Health:
         """Raises `NotReady` if this node cannot vote on the next block. Even a brief lag counts."""
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
-                raise NotReady(reason.cause)
+                raise NotReady(cause=reason.cause)
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Returns the problems that need an operator's attention even if the node is ready."""

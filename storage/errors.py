@@ -3,18 +3,20 @@
 Operating system errors (EIO, ENOSPC) propagate as `OSError` and stop the node.
 """
 
+from chain.errors import Kind, MedlockError
 
-class StoreProblem(Exception):  # noqa: N818 - reads better without the suffix
-    """A problem with a store. `code` is stable, and `what` describes the cause."""
 
-    def __init__(self, code: str, what: str) -> None:
-        super().__init__(f"{code}: {what}")
-        self.code = code
-        self.what = what
+class StoreProblem(MedlockError):  # noqa: N818 - names the condition
+    """A problem with a store."""
+
+    kind = Kind.MISCONFIGURED
+    is_private = True
 
 
 class StoreDamaged(StoreProblem):
     """Data is missing or corrupt. The node must not vote with this store."""
+
+    kind = Kind.CORRUPT
 
 
 class StoreBusy(StoreProblem):
@@ -23,6 +25,8 @@ class StoreBusy(StoreProblem):
 
 class StoreMissing(StoreProblem):
     """The store does not exist."""
+
+    kind = Kind.CORRUPT
 
 
 class StoreExists(StoreProblem):
@@ -57,11 +61,9 @@ class QuotaExceeded(Exception):  # noqa: N818 - reads better without the suffix
     """The quota for uncommitted attachments, or the uploader's share of it, is used up."""
 
 
-class ObjectStoreProblem(AttachmentMissing):
-    """The object store failed or must not be used. `code` is stable, and `what` describes the
-    cause. A reader may treat the attachment as one that has not arrived yet."""
+class ObjectStoreProblem(MedlockError, AttachmentMissing):  # noqa: N818 - names the condition
+    """The object store failed or must not be used. A reader may treat the attachment as one that
+    has not arrived yet."""
 
-    def __init__(self, code: str, what: str) -> None:
-        super().__init__(f"{code}: {what}")
-        self.code = code
-        self.what = what
+    kind = Kind.UNAVAILABLE
+    is_private = True

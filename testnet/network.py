@@ -295,12 +295,13 @@ async def _call_development_api(testnet: Testnet, name: str, call: Request) -> N
         raise NotADevelopmentNode(
             f"{name} is not in development mode",
             fix=f"set development = true in {testnet.directory(name).config_path} and restart it",
+            origin=error,
         ) from None
 
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:
     output = console_tail(testnet.directory(name))
-    if taken := re.search(rf"^error\[{CannotListen.code}\] (.*)", output, re.MULTILINE):
+    if taken := re.search(rf"^error\[{CannotListen.number}\] (.*)", output, re.MULTILINE):
         return CannotListen(
             f"{name}: {taken[1]}",
             fix="stop the process that uses the port, or delete the network so that the next one "

@@ -76,5 +76,6 @@ async def propose_command(session: Session, change: ParametersChange) -> None:
             f"{error.field.removeprefix('parameters.')} {error.cause}",
             why="a value outside the limits could halt the chain or disable a safety function",
             fix="run medlock consortium parameters show to list the values and their limits",
+            origin=error,
         ) from None
     await propose(session, change)

@@ -345,6 +345,6 @@ def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
     try:
         return decode(ReadinessStatements, json.loads(raw[:READINESS_BYTES_MAX])).readiness
     except ClientError as error:
-        raise MalformedFile(f"{path}: {error.cause}") from None
+        raise MalformedFile(f"{path}: {error.cause}", origin=error) from None
     except (ValueError, RecursionError):
         raise MalformedFile(f"{path} is not valid JSON") from None

@@ -143,7 +143,7 @@ class DemoRunner:
         try:
             return Invocation(options).run(work)
         except OperatorError as error:
-            outcome = f"exit {int(error.exit_code)}: [{error.code}] {error.cause}"
+            outcome = f"exit {int(error.exit_code)}: {error}"
             self._add(description, (), outcome, as_expected=False)
             raise  # unreachable: `_add` raises for a failed step
 

@@ -45,7 +45,7 @@ def _read_card(
             document = document["card"]
         return from_document(GenesisPrincipal, document, "card")
     except InvalidMessage as error:
-        raise MalformedFile(f"{error.field}: {error.cause or error.code}") from None
+        raise MalformedFile(f"{error.field}: {error.cause or error.code}", origin=error) from None
     except (ValueError, RecursionError):
         raise MalformedFile("the card is not valid JSON") from None
 

@@ -36,9 +36,12 @@ def convert(file: Path, name: str, path: Path) -> None:
     try:
         result = conversion.convert(parse(data, sender.charset), sender, time_zone_of(config))
     except Rejected as error:
-        cause = f"the node would answer {error.acknowledgment} ({error.problem.code})"
+        cause = f"the node would answer {error.kind.acknowledgment} ({error.problem.code})"
         raise MalformedFile(
-            cause, why=str(error.problem), fix="correct the message or the sender's settings"
+            cause,
+            why=str(error.problem),
+            fix="correct the message or the sender's settings",
+            origin=error,
         ) from None
     entries: list[Value] = [
         {"fullUrl": placeholder, "resource": resource}

@@ -334,7 +334,7 @@ def _check_names(org: str, name: str | None) -> None:
             "--org must be 1 to 32 characters of a-z, 0-9 and -, starting with a letter"
         ) from None
     except InvalidMessage as error:
-        raise InvalidArgument(f"invalid --name: {error.cause}") from None
+        raise InvalidArgument(f"invalid --name: {error.cause}", origin=error) from None
 
 
 def _warn_of_stored_passphrase(directory: Directory) -> None:

@@ -68,7 +68,7 @@ def run(path: Path, **flags: str | None) -> None:
                 "the node is stopping: %s",
                 explained.cause,
                 exc_info=error is not explained,
-                extra={"code": explained.code},
+                extra={"code": explained.code, "number": explained.number},
             )
             raise
 
@@ -106,8 +106,8 @@ def reload(path: Path) -> None:
         raise ResponseTimeout(f"process {running.pid} did not report the result of the reload")
     outcome = read_outcome(directory)
     assert outcome is not None, "the file with the reload's result has disappeared"
-    if outcome.error is not None:
-        raise ERRORS[outcome.error.pop("code")](**outcome.error)
+    if (error := outcome.error) is not None:
+        raise ERRORS[error["number"]](error["cause"], why=error["why"], fix=error["fix"])
     report = [f"process {running.pid} reloaded its configuration"]
     if outcome.changed:
         report.append(f"changed: {', '.join(outcome.changed)}")

@@ -103,10 +103,10 @@ def import_chain(
                 with Bar("Finding the invalid state entry", job.tip.height) as bar:
                     job.reject_state(bar.to)
         except VerificationFailed as error:
-            raise VerificationFailed(error.cause, fix=job.how_to_continue()) from None
+            raise VerificationFailed(error.cause, fix=job.how_to_continue(), origin=error) from None
         except DownloadInterrupted as error:
             cause = error.cause if reader is None else f"{reader.place}: {error.cause}"
-            raise DownloadInterrupted(cause, fix=job.how_to_continue()) from None
+            raise DownloadInterrupted(cause, fix=job.how_to_continue(), origin=error) from None
     height, block_hash = job.tip.height, job.tip.hash.hex()
     print_document(
         {"height": height, "block_hash": block_hash},
@@ -194,7 +194,7 @@ def _download(endpoint: Endpoint, first: int) -> Generator[bytes]:
             while piece := runner.run(read()):
                 yield piece
         except ApiError as error:
-            raise (DownloadInterrupted(error.cause) if has_begun else error) from None
+            raise (DownloadInterrupted(error.cause, origin=error) if has_begun else error) from None
         finally:
             runner.run(source.aclose())
 

@@ -127,7 +127,7 @@ def _read_draft(file: Path) -> MemberList:
     try:
         draft = load_draft(file)
     except InvalidMessage as error:
-        raise InvalidStatement(f"{file}: {describe_invalid(error)}") from None
+        raise InvalidStatement(f"{file}: {describe_invalid(error)}", origin=error) from None
     if not draft.checkpoint.recoveries:
         raise InvalidStatement(f"{file} is an ordinary checkpoint, not a recovery statement")
     return draft

@@ -85,7 +85,7 @@ async def _await_ready(address: Address) -> None:
             if error.code != "node.not_ready":
                 raise
             cause = f"the node is not ready after {address.timeout_s:g} s"
-            raise NetworkNotReady(cause, why=error.cause, fix=error.fix) from None
+            raise NetworkNotReady(cause, why=error.cause, fix=error.fix, origin=error) from None
 
 
 async def _public_status(address: Address) -> dict[str, Any]:

@@ -89,11 +89,11 @@ async def _read_by_gateway(
         content = await session.api.content(record, version, claim.purpose, bytes_max)
     except ApiError as error:
         if error.code.startswith(DENIED):
-            raise _denied(record, error.cause) from None
+            raise _denied(record, error.cause, origin=error) from None
         if error.code == "key.not_granted":
-            raise KeyGrantTimeout(error.cause) from None
+            raise KeyGrantTimeout(error.cause, origin=error) from None
         if error.code in {"auth.scope", "http.no_such_path"}:
-            raise WrongGateway from None
+            raise WrongGateway(origin=error) from None
         raise
     print_progress(f"The access was logged by the gateway of {session.wallet.organization}.")
     return content
@@ -111,7 +111,10 @@ async def _is_logged(session: Session, listed: ListedRecord) -> bool:
 
 
 def _denied(
-    record: bytes, explanation: str, considered: Sequence[Considered] = ()
+    record: bytes,
+    explanation: str,
+    considered: Sequence[Considered] = (),
+    origin: ApiError | None = None,
 ) -> OperatorError:
     against = [each.consent.hex() for each in considered if each.effect == "deny"]
     named = f" Denied by consent {', '.join(against)}." if against else ""
@@ -122,6 +125,7 @@ def _denied(
             f"see medlock consent explain {record.hex()}, or ask the patient with medlock "
             "access request"
         ),
+        origin=origin,
     )
 
 

@@ -42,6 +42,7 @@ def scanned(text: str, name: str) -> Scanned:
                 "pass the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
                 "Link, or its path: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC"
             ),
+            origin=error,
         ) from None
 
 

@@ -167,6 +167,7 @@ async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
             f"{error.code}: {name} is not on the ledger",
             why="the manufacturer has not commissioned the goods, or this node has not caught up",
             fix="check the identifier, and check the node's height with medlock status",
+            origin=error,
         ) from None
 
 

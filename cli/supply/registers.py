@@ -63,7 +63,7 @@ def _gln(text: str) -> str:
     try:
         found = scan(f"417/{text}" if bare else text, 2000).identifier.gln
     except InvalidMessage as error:
-        raise InvalidArgument(f"invalid GLN: {error.code}: {error.cause}") from None
+        raise InvalidArgument(f"invalid GLN: {error.code}: {error.cause}", origin=error) from None
     if not found:
         raise InvalidArgument("invalid GLN: it does not identify a party or a location")
     return found

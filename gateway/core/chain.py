@@ -7,7 +7,7 @@ from hashlib import sha256
 from typing import Final
 
 from chain.block import Header
-from chain.errors import InvalidMessage, Rejected
+from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey
 from client.builder import BuiltTransaction, Network, TransactionBuilder
@@ -41,18 +41,21 @@ LARGE_PENDING_MAX: Final = 3
 primary could forget which attachments this node has, as it remembers a limited number per peer."""
 
 
-class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
+class NoQuorum(MedlockError):  # noqa: N818 - names the condition
     """The network cannot commit transactions right now.
 
     If `submitted` is true, the transaction was sent and may still be committed before it expires,
     so a caller that retries must allow for it having taken effect.
     """
 
-    code: Final = "network.no_quorum"
-    cause: Final = "too few validators are connected to reach consensus"
+    code = "network.no_quorum"
+    cause = "too few validators are connected to reach consensus"
+    retry_after_s = 2
 
     def __init__(self, *, submitted: bool) -> None:
-        super().__init__(self.code)
+        self.kind = Kind.OUTCOME_UNKNOWN if submitted else Kind.UNAVAILABLE
+        super().__init__(cause=f"{self.cause}; the write may still commit" if submitted else "")
+        self.status = Kind.UNAVAILABLE.status  # Clients honor Retry-After with 503, but not 504.
         self.submitted = submitted
 
 

@@ -3,65 +3,68 @@
 
 from typing import Final
 
-from ledger.access.decision import Decision
+from chain.errors import Kind, MedlockError
+from ledger.access.decision import WHY, Decision
 
 
-class ReadError(Exception):
-    """Base class for failed record reads. `code` is a stable error code."""
-
-    code: str
-
-    def __init__(self, code: str) -> None:
-        super().__init__(code)
-        self.code = code
+class ReadError(MedlockError):
+    """Base class for failed record reads."""
 
 
 class Denied(ReadError):
     """The ledger's access rules deny the read; `decision` explains why."""
 
+    code, kind = "access.denied", Kind.DENIED
+
     def __init__(self, decision: Decision) -> None:
-        super().__init__("access.denied")
+        super().__init__(cause=WHY[decision.why])
         self.decision = decision
 
 
 class Unknown(ReadError):
     """The record, version or patient does not exist."""
 
-    def __init__(self, code: str = "record.unknown") -> None:
-        super().__init__(code)
+    code, kind = "record.unknown", Kind.MISSING
+    cause = "no resource of this type has this id"
 
 
 class Erased(ReadError):
     """The record has been erased, or its erasure is pending."""
 
-    def __init__(self) -> None:
-        super().__init__("record.erased")
+    code, kind = "record.erased", Kind.GONE
+    cause = "the resource has been erased"
 
 
 class Retracted(ReadError):
     """The record version was retracted (entered in error) and has no content."""
 
-    def __init__(self) -> None:
-        super().__init__("record.retracted")
+    code, kind = "record.retracted", Kind.GONE
+    cause = "the resource was deleted as entered in error"
 
 
 class TooLarge(ReadError):
     """The content is too large to decrypt in memory. Read fewer records or use a stream."""
 
-    def __init__(self) -> None:
-        super().__init__("read.too_large")
+    code, kind = "read.too_large", Kind.TOO_COSTLY
+    cause = "the result is too large to read in one request"
+    fix = "filter by type or date, or request smaller pages"
 
 
 class Unreadable(ReadError):
     """The content failed verification or is not valid FHIR; `code` names the failed check."""
 
+    kind = Kind.UNPROCESSABLE
+    cause = "the stored content of this record cannot be read"
+    fix = "ask the organization that wrote the record to correct it"
+
 
 class Unavailable(ReadError):
-    """The record is temporarily unavailable. `cause` is a human-readable explanation."""
+    """The record is temporarily unavailable."""
+
+    kind = Kind.UNAVAILABLE
 
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
-        super().__init__(code)
-        self.cause = cause
+        super().__init__(code, cause)
         self.retry_after_s = retry_after_s
 
 

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from chain.errors import Kind, MedlockError
 from node.backend import Busy
 
 _REBUILD: Final = "rebuild the database from the chain (docs/gateway.md#rebuild-the-database)"
@@ -74,8 +75,11 @@ class DatabaseProblem(Busy):
         super().__init__(code, f"{self.description}: {self.fix}", retry_after_s=5)
 
 
-class TooCostly(Exception):  # noqa: N818 - FHIR's name for it
+class TooCostly(MedlockError):  # noqa: N818 - names the condition
     """Raised when a read exceeds its time limit."""
+
+    code, kind = "search.too_costly", Kind.TOO_COSTLY
+    cause = "the search exceeded its time limit"
 
 
 class StatementError(Exception):

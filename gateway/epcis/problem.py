@@ -4,8 +4,10 @@ Messages never echo the request. They only point to a parameter or JSON field.
 """
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, cast
 
+from chain.errors import Kind, Rejected
+from node.api.server import problems
 from node.api.server.problems import Problem
 
 EpcisException = Literal[
@@ -73,11 +75,23 @@ _TITLES: Final[Mapping[str, str]] = {
 }
 
 
-def of_rejection(code: str) -> tuple[int, EpcisException]:
-    """Returns (HTTP status, name of the EPCIS exception type) for a ledger rejection code."""
-    if code in {EVENT_EXISTS, "supply.captured_by_another"}:
-        return 409, "ResourceAlreadyExistsException"
-    return 422, "ValidationException"
+def to_problem(error: Exception) -> EpcisProblem:
+    """Converts any exception to a problem with the EPCIS exception type of its kind."""
+    found = problems.of(error)
+    if isinstance(found, EpcisProblem):
+        return found
+    if isinstance(error, Rejected) and error.code in {EVENT_EXISTS, "supply.captured_by_another"}:
+        found.kind, found.status = Kind.CONFLICT, Kind.CONFLICT.status
+    return EpcisProblem(
+        found.status,
+        cast("EpcisException", found.kind.exception),
+        found.code,
+        found.cause,
+        field=found.field,
+        fix=found.fix,
+        headers=found.headers,
+        extra=found.extra,
+    )
 
 
 def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> EpcisProblem:

@@ -7,13 +7,12 @@ never values.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from types import MappingProxyType
-from typing import Final, Literal
+from typing import Final, Literal, cast
 
-from chain.errors import InvalidMessage, Rejected
+from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from client.fhir_json import Value
 from ledger.access.decision import WHY, Decision, Why
-from ledger.codes import INVALID, REJECTIONS
+from ledger.codes import INVALID, REJECTIONS, explanation_of
 
 ISSUES_MAX: Final = 100
 """The maximum number of issues reported in one response. Any others are omitted."""
@@ -44,6 +43,7 @@ IssueType = Literal[
     "structure",
     "suppressed",
     "throttled",
+    "timeout",
     "too-costly",
     "too-long",
     "transient",
@@ -54,42 +54,6 @@ IssueType = Literal[
 
 Severity = Literal["error", "information", "warning"]
 
-_TYPE_OF_STATUS: Final[Mapping[int, IssueType]] = MappingProxyType(
-    {
-        400: "invalid",
-        401: "login",
-        403: "forbidden",
-        404: "not-found",
-        405: "not-supported",
-        406: "not-supported",
-        409: "conflict",
-        410: "deleted",
-        411: "required",
-        412: "conflict",
-        413: "too-long",
-        415: "not-supported",
-        422: "processing",
-        429: "throttled",
-        501: "not-supported",
-        503: "transient",
-        504: "transient",
-    }
-)
-_TOO_LARGE: Final = frozenset(
-    {
-        "bundle.resource_too_large",
-        "bundle.too_many",
-        "codec.too_large",
-        "json.too_large",
-        "json.too_many_values",
-        "transaction.attachment_too_large",
-        "transaction.attachments_too_large",
-        "transaction.too_heavy",
-        "transaction.too_large",
-        "transaction.too_many_actions",
-        "transaction.too_many_attachments",
-    }
-)
 _CONFLICTS: Final = frozenset(
     {
         "careplan.version_out_of_order",
@@ -151,22 +115,19 @@ class Issue:
         return issue
 
 
-class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
+class FhirProblem(MedlockError):  # noqa: N818 - names the condition
     """An error response with all issues found. `headers` are added to the HTTP response."""
 
     def __init__(
         self, status: int, *issues: Issue, headers: Mapping[str, str] | None = None
     ) -> None:
         assert issues, "an OperationOutcome needs at least one issue"
-        super().__init__(issues[0].reason)
+        first = issues[0]
+        self.kind = Kind.of(status)
+        super().__init__(first.reason, first.text, first.fix, *first.expression[:1])
         self.status = status
         self.issues = issues[:ISSUES_MAX]
         self.headers = dict(headers or {})
-
-    @property
-    def reason(self) -> str:
-        """Medlock's error code for the first issue."""
-        return self.issues[0].reason
 
     def document(self) -> dict[str, Value]:
         return outcome(self.issues)
@@ -191,7 +152,8 @@ def problem(
 ) -> FhirProblem:
     """Returns an error with one issue. `reason` is Medlock's error code and `text` the message.
     `code` is FHIR's issue type, which by default is derived from the HTTP `status`."""
-    return FhirProblem(status, Issue(code or issue_type(status), reason, text, expression, fix))
+    code = code or issue_type(Kind.of(status))
+    return FhirProblem(status, Issue(code, reason, text, expression, fix))
 
 
 def problem_for(status: int, issues: Iterable[Issue]) -> FhirProblem | None:
@@ -210,41 +172,29 @@ def outcome(issues: Iterable[Issue]) -> dict[str, Value]:
     return {"resourceType": "OperationOutcome", "issue": found}
 
 
-def issue_type(status: int) -> IssueType:
-    """Returns the FHIR issue code for an HTTP error status."""
-    if status in _TYPE_OF_STATUS:
-        return _TYPE_OF_STATUS[status]
-    return "exception" if status >= 500 else "processing"
+def issue_type(kind: Kind) -> IssueType:
+    return cast("IssueType", kind.issue_type)
 
 
 def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
-    """Converts a parsing error to a `FhirProblem` (400 or 413). `root` is the resource type with
+    """Converts a parsing error to a `FhirProblem`. `root` is the resource type with
     which the error location starts, such as `Patient`."""
-    status = 413 if error.code in _TOO_LARGE else 400
-    explained = INVALID.get(error.code)
-    expression = _expression(error.field, root)
-    code: IssueType = "too-long" if status == 413 else "structure"
-    text = error.cause or (explained.rule if explained else "the request is malformed")
-    if status == 413 and explained and error.cause:
+    rule, fix = explanation_of(error)
+    text = error.cause or rule
+    if error.kind is Kind.TOO_LARGE and error.code in INVALID and error.cause:
         # The rule names the network parameter, and the cause gives its value.
-        text = f"{explained.rule.removesuffix('.')}: {error.cause}"
-    return problem(
-        status, error.code, text, *expression, code=code, fix=explained.fix if explained else ""
-    )
+        text = f"{rule.removesuffix('.')}: {error.cause}"
+    code = "structure" if error.kind is Kind.INVALID else issue_type(error.kind)
+    expression = _expression(error.field, root)
+    return problem(error.status, error.code, text, *expression, code=code, fix=fix)
 
 
 def from_rejected(error: Rejected) -> FhirProblem:
     """Converts a ledger rejection to a `FhirProblem`. It has no error location, because the client
     never sees the ledger transaction that the rejection points into."""
-    explained = REJECTIONS.get(error.code)
-    status, code = _of_rejection(error.code)
-    return problem(
-        status,
-        error.code,
-        explained.rule if explained else "the ledger rejected this request",
-        code=code,
-        fix=explained.fix if explained else "",
-    )
+    rule, fix = explanation_of(error)
+    kind = _kind_of(error)
+    return problem(kind.status, error.code, rule, code=issue_type(kind), fix=fix)
 
 
 def from_denial(decision: Decision, *expression: str) -> FhirProblem:
@@ -262,13 +212,12 @@ def _fix_for(why: Why) -> str:
     return "ask the patient for access (POST a Consent with status proposed)"
 
 
-def _of_rejection(code: str) -> tuple[int, IssueType]:
-    for status, codes in ((410, _GONE), (409, _CONFLICTS), (413, _TOO_LARGE), (403, _FORBIDDEN)):
-        if code in codes:
-            return status, issue_type(status)
-    if code.endswith(".unknown"):
-        return 404, "not-found"
-    return 422, "business-rule"
+def _kind_of(error: Rejected) -> Kind:
+    """Narrows the kind of a rejection where FHIR prescribes another status than 422 (R4 §3.1.0)."""
+    for kind, codes in ((Kind.GONE, _GONE), (Kind.CONFLICT, _CONFLICTS), (Kind.DENIED, _FORBIDDEN)):
+        if error.code in codes:
+            return kind
+    return Kind.MISSING if error.code.endswith(".unknown") else error.kind
 
 
 def _expression(field: str, root: str) -> tuple[str, ...]:

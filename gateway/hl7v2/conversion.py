@@ -4,6 +4,7 @@ import re
 from datetime import tzinfo
 from typing import Final
 
+from chain.errors import Kind
 from gateway.hl7v2.admissions import add_admission, person
 from gateway.hl7v2.builder import Builder
 from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
@@ -50,10 +51,10 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
         return Conversion(event)
     if event not in _MAPPERS and event not in MERGES:
         text = "the message type is not supported; stop sending it, or add it to the ignore setting"
-        raise Rejected(header.problem("hl7v2.unsupported_type", text, 9), "AR")
+        raise Rejected(header.problem("hl7v2.unsupported_type", text, 9), Kind.UNSUPPORTED)
     if not re.fullmatch(r"2\.[3-8](\.[0-9])?", header.value(12)):
         text = "the version is not supported; send a version from 2.3 to 2.8"
-        raise Rejected(header.problem("hl7v2.unsupported_version", text, 12), "AR")
+        raise Rejected(header.problem("hl7v2.unsupported_version", text, 12), Kind.UNSUPPORTED)
     if continued := message.all("ADD", "DSC"):
         text = "a segment or the message is continued, so a value would be cut; send it whole"
         raise Rejected(continued[0].problem("hl7v2.malformed", text))

@@ -9,8 +9,9 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final
 
+from chain.errors import Kind, MedlockError
 from node.operator.hl7_senders import CHARSETS
 
 MESSAGE_BYTES_MAX: Final = 8 << 20
@@ -41,20 +42,22 @@ class Problem:
     field: int = 0
     sequence: int = 0
 
-    def __str__(self) -> str:
+    @property
+    def place(self) -> str:
         sequence = f"[{self.sequence}]" if self.sequence > 1 else ""
-        place = f"{self.segment}{sequence}-{self.field}".removesuffix("-0")
-        return f"{place}: {self.text}".removeprefix(": ")
+        return f"{self.segment}{sequence}-{self.field}".removesuffix("-0")
+
+    def __str__(self) -> str:
+        return f"{self.place}: {self.text}".removeprefix(": ")
 
 
-class Rejected(Exception):  # noqa: N818 - completes "the message is ..."
-    """Raised to reject a message. `acknowledgment` is the code that the sender receives: AE for
-    faulty content, or AR for an unsupported type, version or sender."""
+class Rejected(MedlockError):  # noqa: N818 - names the condition
+    """Raised to reject a message for faulty content, or for an unsupported type or version."""
 
-    def __init__(self, problem: Problem, acknowledgment: Literal["AE", "AR"] = "AE") -> None:
-        super().__init__(problem.code)
+    def __init__(self, problem: Problem, kind: Kind = Kind.INVALID) -> None:
+        self.kind = kind
+        super().__init__(problem.code, problem.text, field=problem.place)
         self.problem = problem
-        self.acknowledgment = acknowledgment
 
 
 class Encoding:
@@ -217,7 +220,7 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
     header = read_header(data)
     if not header.sequence:
         text = "the message does not start with MSH and five different delimiters, such as |^~\\&"
-        raise Rejected(header.problem("hl7v2.malformed", text), "AR")
+        raise Rejected(header.problem("hl7v2.malformed", text), Kind.UNSUPPORTED)
     delimiters = header.encoding.delimiters
     counts = [data.count(each) for each in delimiters.encode()]
     # A repetition takes about as long to convert as a segment.

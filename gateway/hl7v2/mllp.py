@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final, cast
 
+from chain.errors import MedlockError
 from gateway.hl7v2.acknowledgment import acknowledge
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.message import (
@@ -25,10 +26,10 @@ from gateway.hl7v2.message import (
     read_header,
 )
 from gateway.hl7v2.traffic import UNKNOWN, Traffic
+from ledger.codes import explanation_of
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.server.addresses import party_of
-from node.backend import Busy
 from node.clock import Clock
 from node.containment import is_local
 from node.operator.hl7_senders import Sender
@@ -201,10 +202,11 @@ class MllpServer:
             message = await self._workers.run(lambda: parse(data, sender.charset))
             return "AA", list(await self._accept(sender, data, message))
         except Rejected as rejected:
-            return rejected.acknowledgment, [rejected.problem]
-        except Busy as busy:
-            return "", [Problem(busy.code, busy.cause)]
+            return rejected.kind.acknowledgment, [rejected.problem]
         except Exception as error:  # noqa: BLE001 - a message must not stop the node
+            if isinstance(error, MedlockError) and not error.is_private:
+                text = error.cause or explanation_of(error).rule
+                return error.kind.acknowledgment, [Problem(error.code, text)]
             _LOG.exception("failed on an HL7 v2 message", extra={"sender": sender.name})
             return "" if is_local(error) else "AE", [_DEFECT]
 

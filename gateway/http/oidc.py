@@ -17,17 +17,15 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.keys import check_public_key
 from chain.types import HEX, Milliseconds, PrincipalId, PublicKey
-from gateway.core.chain import NoQuorum
 from gateway.http.app_key import gateway_of
-from gateway.signin.oidc.provider import NotAccepted, ProviderError
-from gateway.signin.oidc.sessions import SECRET_BYTES, NoRole, StaffSessions
+from gateway.signin.oidc.provider import ProviderError
+from gateway.signin.oidc.sessions import SECRET_BYTES, StaffSessions
 from ledger.schema.identity import LeasedKind
 from node.api.auth.access import PUBLIC
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, ResponseSpec, Router, responds_with
-from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 _Secret = Annotated[bytes, Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES, extra=HEX)]
@@ -165,17 +163,8 @@ def _sessions(call: Call) -> Iterator[StaffSessions]:
         )
     try:
         yield sessions
-    except NotAccepted:
-        detail = "the sign-in has expired or was denied by the identity provider"
-        raise Problem(401, "oidc.not_accepted", detail, fix="sign in again") from None
-    except NoRole:
-        detail = "your account does not have the required role"
-        fix = "ask your organization's account administrator to assign the role"
-        raise Problem(403, "oidc.no_role", detail, fix=fix) from None
     except ProviderError as error:
         _LOG.warning("staff sign-in through the identity provider failed: %s", error)
         detail = "the identity provider is unreachable or sent an invalid response"
         fix = "try again, and check the node's log for details"
         raise Problem(502, "oidc.provider_failed", detail, fix=fix) from None
-    except NoQuorum as error:
-        raise Busy(error.code, error.cause) from None

@@ -12,7 +12,6 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
-from gateway.core.chain import NoQuorum
 from gateway.core.errors import ReadError
 from gateway.http.app_key import gateway_of
 from gateway.http.records import read_problem
@@ -28,7 +27,6 @@ from node.api.server.calls import JSON, Call
 from node.api.server.parameters import cursor
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Router, responds_with
-from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CHOSEN_MAX: Final = 1_024
@@ -249,7 +247,5 @@ def _as_problems() -> Iterator[None]:
         yield
     except AnotherPerson as other:
         raise _identity_conflict(other) from None
-    except NoQuorum as no_quorum:
-        raise Busy(no_quorum.code, no_quorum.cause) from None
     except ReadError as error:
         raise read_problem(error, "body") from None

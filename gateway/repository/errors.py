@@ -4,29 +4,20 @@ Messages never echo the request or contain clinical data: their text is constant
 locations only name elements. A denial lists the consents that were considered.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Final
 
-from chain.errors import InvalidMessage, Rejected
-from gateway.core.chain import NoQuorum
+from chain.errors import InvalidMessage, Kind, Rejected
 from gateway.core.errors import (
     Denied,
-    Erased,
     ReadError,
-    Retracted,
-    TooLarge,
-    Unavailable,
     Unknown,
-    Unreadable,
 )
 from gateway.database import TooCostly
 from gateway.fhir.identity import consent_id
 from gateway.fhir.outcome import (
     FhirProblem,
     Issue,
-    IssueType,
     from_denial,
     from_invalid,
     from_rejected,
@@ -37,9 +28,7 @@ from gateway.fhir.search.problem import SearchProblem
 from ledger.access.decision import Decision
 from node.api.server import problems
 from node.api.server.problems import Problem
-from node.backend import Busy
 
-RETRY_S: Final = 2
 _CONSIDERED_MAX: Final = 16
 
 
@@ -51,58 +40,20 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch p
         case SearchProblem():
             return problem(400, error.code, error.cause, error.field, code=error.issue)
         case TooCostly():
-            return problem(
-                400,
-                "search.too_costly",
-                "the search exceeded its time limit",
-                "http.query",
-                code="too-costly",
-                fix="narrow the search by patient, code or _lastUpdated, or add _total=none",
-            )
+            fix = "narrow the search by patient, code or _lastUpdated, or add _total=none"
+            return problem(400, error.code, error.cause, "http.query", code="too-costly", fix=fix)
         case InvalidMessage():
             return _with_expression(from_invalid(error))
         case Rejected():
             return _with_expression(from_rejected(error))
-        case ReadError():
-            return _of_read(error)
-        case NoQuorum():
-            return _unavailable(error.code, error.cause)
-        case Busy():
-            return _unavailable(error.code, error.cause, error.retry_after_s)
-        case _:
-            return _of_problem(problems.of(error))
-
-
-def _of_read(error: ReadError) -> FhirProblem:
-    match error:
         case Denied():
             return denied(error.decision)
-        case Unavailable():
-            return _unavailable(error.code, error.cause, error.retry_after_s)
         case Unknown():
             return unknown()
-    status, code, text, fix = _READS[type(error)]
-    return problem(status, error.code, text, "http.id", code=code, fix=fix)
-
-
-_READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = MappingProxyType(
-    {
-        Erased: (410, "deleted", "the resource has been erased", ""),
-        Retracted: (410, "deleted", "the resource was deleted as entered in error", ""),
-        TooLarge: (
-            413,
-            "too-costly",
-            "the result is too large to read in one request",
-            "filter by type or date, or request smaller pages",
-        ),
-        Unreadable: (
-            422,
-            "processing",
-            "the stored content of this record cannot be read",
-            "ask the organization that wrote the record to correct it",
-        ),
-    }
-)
+        case ReadError() if error.kind is not Kind.UNAVAILABLE:
+            return _of_problem(problems.of(error), "id")
+        case _:
+            return _of_problem(problems.of(error), "request")
 
 
 def ledger_only(expression: str) -> FhirProblem:
@@ -115,7 +66,7 @@ def ledger_only(expression: str) -> FhirProblem:
 
 def unknown(expression: str = "http.id") -> FhirProblem:
     """Returns the 404 error for an unknown resource id, at the error location `expression`."""
-    return problem(404, "resource.unknown", "no resource of this type has this id", expression)
+    return problem(404, "resource.unknown", Unknown.cause, expression)
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
@@ -135,28 +86,21 @@ def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     return FhirProblem(error.status, *error.issues, *considered, headers=error.headers)
 
 
-def _unavailable(code: str, cause: str, retry_s: int = RETRY_S) -> FhirProblem:
-    issue = Issue("transient", code, cause, ("http.request",), f"retry in {retry_s} s")
-    return FhirProblem(503, issue, headers={"Retry-After": str(retry_s)})
-
-
-def _of_problem(found: Problem) -> FhirProblem:
-    """Converts a generic API error, which any route can raise, to a `FhirProblem`."""
+def _of_problem(found: Problem, field: str) -> FhirProblem:
+    """Converts a generic API error to a `FhirProblem`, located at `field` unless it names one."""
     reason = found.code
-    code = "expired" if reason == "auth.token" else issue_type(found.status)
+    code = "expired" if reason == "auth.token" else issue_type(found.kind)
     fix = found.fix
     if incident := found.extra.get("incident"):
         fix = f"incident {incident}: {fix}"
-    issue = Issue(code, reason, found.detail, (_place(found),), fix)
+    issue = Issue(code, reason, found.cause, (_place(found.field or field),), fix)
     return FhirProblem(found.status, issue, headers=found.headers)
 
 
-def _place(found: Problem) -> str:
-    """Returns the error location of the API error `found`, as `http.<name>` (FHIR R4 §2.28.9.1)."""
-    kind, _, name = found.field.partition(".")
-    if kind in {"header", "path", "query"} and name:
-        return f"http.{name}"
-    return f"http.{found.field or 'request'}"
+def _place(field: str) -> str:
+    """Returns an API error's `field` as an error location, `http.<name>` (FHIR R4 §2.28.9.1)."""
+    part, _, name = field.partition(".")
+    return f"http.{name if name and part in {'header', 'path', 'query'} else field}"
 
 
 def _with_expression(error: FhirProblem) -> FhirProblem:

@@ -187,7 +187,7 @@ class ObjectMover:
                     return
                 await asyncio.sleep(ROUND_S)
         except ObjectStoreProblem as problem:
-            raise Busy(problem.code, problem.what) from None
+            raise Busy(problem.code, problem.cause) from None
         if erased_ms:
             self._fresh_until = self._rounds + RETRY_ROUNDS
         raise Busy("objects.failing", "the object store may still have erased attachments")
@@ -208,7 +208,7 @@ class ObjectMover:
         """Yields a warning if the latest attempt to use the object store failed, or if attachments
         cannot be moved because the member has not declared the object store on the chain."""
         if (problem := self._problem) is not None:
-            cause = f"{problem.what}, so documents stay on the local disk and erasures wait"
+            cause = f"{problem.cause}, so documents stay on the local disk and erasures wait"
             yield NodeWarning("objects.failing", cause, fix_for(problem))
         elif self.backlog and not self._may_move:
             cause = "the chain does not name this object store, so documents stay on the local disk"
@@ -390,7 +390,7 @@ def open_mover(
             mover.check()
         except ObjectStoreProblem as problem:
             if problem.code in OBJECT_ERRORS:
-                raise OBJECT_ERRORS[problem.code](f"{objects.url}: {problem.what}") from None
+                raise OBJECT_ERRORS[problem.code](f"{objects.url}: {problem.cause}") from None
         yield mover
 
 

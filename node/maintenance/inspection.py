@@ -159,7 +159,7 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
     except ObjectStoreProblem as problem:
         found["contents"] = "not all read"
         return Part(
-            "attachments", found, f"cannot read the objects: {problem.what}", fix_for(problem)
+            "attachments", found, f"cannot read the objects: {problem.cause}", fix_for(problem)
         )
     if missing:
         problem_text = f"{missing} attachments referenced by blocks are missing"

@@ -219,7 +219,7 @@ def read_genesis(path: Path) -> Genesis:
         genesis = load_genesis(path)
         _ = genesis.validators
     except InvalidMessage as error:
-        raise InvalidGenesis(f"{path}: {describe_invalid(error)}") from None
+        raise InvalidGenesis(f"{path}: {describe_invalid(error)}", origin=error) from None
     except OSError as error:
         raise InvalidGenesis(f"{path}: {error.strerror}") from None
     return genesis
@@ -230,7 +230,7 @@ def read_members(path: Path, genesis: Genesis) -> MemberList:
     try:
         return load_members(path, genesis)
     except InvalidMessage as error:
-        raise InvalidCheckpoint(f"{path}: {describe_invalid(error)}") from None
+        raise InvalidCheckpoint(f"{path}: {describe_invalid(error)}", origin=error) from None
 
 
 def read_card(path: Path) -> Card:
@@ -239,7 +239,7 @@ def read_card(path: Path) -> Card:
         card = load_card(path)
         check_card(card, "card")
     except InvalidMessage as error:
-        raise InvalidMemberCard(f"{path}: {describe_invalid(error)}") from None
+        raise InvalidMemberCard(f"{path}: {describe_invalid(error)}", origin=error) from None
     except OSError as error:
         raise InvalidMemberCard(f"{path}: {error.strerror}") from None
     return card

@@ -53,7 +53,7 @@ def make_genesis(
         check_genesis(made)
         _ = made.validators
     except InvalidMessage as error:
-        raise InvalidMemberCard(describe_invalid(error)) from None
+        raise InvalidMemberCard(describe_invalid(error), origin=error) from None
     except msgspec.ValidationError as error:
         raise InvalidMemberCard(f"invalid genesis: {error}") from None
     return made

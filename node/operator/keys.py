@@ -332,7 +332,9 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         box = secret.Aead(_derive(passphrase, file.salt, limits))
         return _SECRETS.decode(box.decrypt(file.ciphertext, _AEAD_DOMAIN))
     except InvalidMessage as error:
-        raise KeysUnavailable(f"{path} is not a node key file: {error.code}") from None
+        raise KeysUnavailable(
+            f"{path} is not a node key file: {error.code}", origin=error
+        ) from None
     except (CryptoError, ValueError):
         raise KeysUnavailable(
             f"cannot decrypt {path}",

@@ -77,9 +77,9 @@ def limit_stop() -> None:
         _LOG.error(
             "the node did not stop within %g s and is exiting now; check its disk and database",
             STOP_S,
-            extra={"code": StopTimeout.code},
+            extra={"code": StopTimeout.code, "number": StopTimeout.number},
         )
-        os._exit(StopTimeout.exit_code)
+        os._exit(StopTimeout.kind.exit_code)
 
     timer = threading.Timer(STOP_S, end)
     timer.daemon = True

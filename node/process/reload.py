@@ -99,9 +99,9 @@ class Reloader:
             _LOG.error(
                 "reload failed, and nothing was changed: %s",
                 explained.cause,
-                extra={"code": explained.code},
+                extra={"code": explained.code, "number": explained.number},
             )
-            shown = {name: getattr(explained, name) for name in ("code", "cause", "why", "fix")}
+            shown = {name: getattr(explained, name) for name in ("number", "cause", "why", "fix")}
             return Outcome(os.getpid(), self._count, error=shown)
         _LOG.info("configuration reloaded", extra={"changed": ", ".join(changed)})
         if restart:

@@ -58,7 +58,9 @@ def adopted_by(statement: MemberList) -> Adopted | None:
     try:
         return None if statement.adopted is None else _ADOPTED.decode(statement.adopted)
     except InvalidMessage as error:
-        raise InvalidStatement(f"the adopted block is malformed: {error.code}") from None
+        raise InvalidStatement(
+            f"the adopted block is malformed: {error.code}", origin=error
+        ) from None
 
 
 def last_committed(statement: MemberList) -> tuple[int, bytes]:
@@ -168,7 +170,9 @@ class Survivor:
         try:
             check_certificate(certificate, validators, self._genesis.hash, recovered(checkpoint))
         except InvalidMessage as error:
-            raise InvalidStatement(f"the adopted block is not signed: {error.code}") from None
+            raise InvalidStatement(
+                f"the adopted block is not signed: {error.code}", origin=error
+            ) from None
         if replace(certificate, seals=()) != _unsigned(adopted.block.header):
             raise InvalidStatement("the adopted block has another block's certificate")
         return [(adopted.block, certificate), *blocks]
@@ -255,7 +259,7 @@ class Survivor:
             return self._executor.recover(header, validators, recovery, writes).block.header
         except InvalidMessage as error:
             raise InvalidStatement(
-                f"the statement is invalid: {error.cause or error.code}"
+                f"the statement is invalid: {error.cause or error.code}", origin=error
             ) from None
 
     def _seal(

@@ -30,7 +30,7 @@ def test_every_command_reports_usage_errors_as_json(medlock: Terminal, name: str
     outcome = medlock.run(*name.split(), "--json", "--no-such-option")
     # For `simulate`, exit code 2 means that a coverage goal was not reached.
     assert (outcome.code, outcome.out) == (4 if name == "simulate" else 2, "")
-    assert outcome.error["code"] == ("E080" if name == "simulate" else "E070")
+    assert outcome.error["number"] == ("E080" if name == "simulate" else "E070")
     assert outcome.error["exit_code"] == outcome.code
     assert outcome.error["fix"]
 
@@ -142,7 +142,7 @@ def test_node_and_wallet_must_be_specified(medlock: Terminal) -> None:
 def test_pause_rejects_a_stopped_node(medlock: Terminal, tmp_path: Path) -> None:
     make_testnet(tmp_path / "net", Settings(1))
     failure = medlock.run("testnet", "pause", "hospital-a", "--dir", tmp_path / "net", "--json")
-    assert (failure.code, failure.error["code"]) == (4, "E021")
+    assert (failure.code, failure.error["number"]) == (4, "E021")
     assert failure.error["fix"].startswith("start it with medlock testnet restart hospital-a")
 
 
@@ -189,8 +189,8 @@ def test_usage_errors_come_before_the_passphrase_prompt(medlock: Terminal, comma
     """With valid arguments, the command would fail with E031 because no passphrase is available."""
     Path("locked.wallet").touch()
     connection = ("--api", "http://127.0.0.1:1", "--as", "locked.wallet", "--json")
-    assert medlock.run("proxy", "list", *connection).error["code"] == "E031"
-    assert medlock.run(*command.split(), *connection).error["code"] == "E070"
+    assert medlock.run("proxy", "list", *connection).error["number"] == "E031"
+    assert medlock.run(*command.split(), *connection).error["number"] == "E070"
 
 
 def test_status_imports_neither_the_rules_nor_the_barcode_library() -> None:

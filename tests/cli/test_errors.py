@@ -17,14 +17,14 @@ from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
 
 
 def test_every_error_has_a_cause_reason_and_fix() -> None:
-    for code, entry in ERRORS.items():
+    for number, entry in ERRORS.items():
         error = entry()
-        assert code[0] == "E"
-        assert code[1:].isdigit()
+        assert number[0] == "E"
+        assert number[1:].isdigit()
         assert error.cause
         assert error.why
         assert error.fix
-        assert error.exit_code is entry.exit_code
+        assert error.exit_code == entry.kind.exit_code
         assert error.exit_code in {
             Exit.CHECK_FAILED,
             Exit.USAGE,
@@ -53,7 +53,7 @@ def test_unreadable_passphrase_is_not_reported_as_wrong() -> None:
 
 
 @pytest.mark.parametrize(
-    ("raised", "code", "exit_code"),
+    ("raised", "number", "exit_code"),
     [
         (ApiError("api.unreachable", "x"), "E020", 4),
         (ApiError("api.connection_lost", "x"), "E020", 4),
@@ -86,10 +86,10 @@ def test_unreadable_passphrase_is_not_reported_as_wrong() -> None:
     ],
 )
 def test_exceptions_map_to_error_codes_and_exit_codes(
-    raised: Exception, code: str, exit_code: int
+    raised: Exception, number: str, exit_code: int
 ) -> None:
     error = explain(raised)
-    assert (error.code, int(error.exit_code)) == (code, exit_code)
+    assert (error.number, int(error.exit_code)) == (number, exit_code)
 
 
 def test_unexpected_exception_hides_its_message() -> None:

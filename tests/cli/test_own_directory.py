@@ -327,5 +327,5 @@ def test_member_without_a_node_must_pass_api(operator: Operator) -> None:
 
 @pytest.mark.parametrize("group", ["receipt", "chain"])
 def test_proofs_are_verified_against_the_directorys_genesis(operator: Operator, group: str) -> None:
-    assert operator.run(f"{group} verify", "--dir", operator.path).error["code"] == "E050"
+    assert operator.run(f"{group} verify", "--dir", operator.path).error["number"] == "E050"
     assert "--genesis" in operator.run(f"{group} verify").error["fix"]

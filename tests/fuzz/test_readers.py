@@ -155,7 +155,7 @@ def test_configurations(
     path = tmp_path_factory.getbasetemp() / "fuzzed-node.toml"
     path.write_text(text, "utf-8", errors="surrogatepass")
     _, error = attempt(lambda: load_file(path, {}, environ), OperatorError)
-    assert error is None or error.code in {"E002", "E003", "E004", "E005", "E012"}
+    assert error is None or error.number in {"E002", "E003", "E004", "E005", "E012"}
 
 
 @BUDGET

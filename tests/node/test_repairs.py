@@ -34,7 +34,7 @@ def test_no_repair_command_touches_votes_or_keys() -> None:
     for code in sorted(codes):
         error = store_error(StoreDamaged(code, "what is wrong"), "/srv/my node")
         assert f"({code})" in error.cause
-        if error.code != "E051":
+        if error.number != "E051":
             continue
         for command in re.findall(r"\b(?:rm|mv) [^(]*", error.fix):
             _, *paths = [word for word in shlex.split(command) if word != "-r"]

@@ -85,7 +85,7 @@ def test_missing_key_is_reported_with_its_code(grown: Chain, key: bytes, code: s
     with pytest.raises(StoreDamaged) as raised:
         check_store(altered(grown, key, None), GENESIS_HASH)
     assert raised.value.code == code
-    assert raised.value.what
+    assert raised.value.cause
 
 
 def test_missing_or_altered_journal_is_detected(grown: Chain) -> None:
@@ -275,7 +275,7 @@ def _open_error(directory: Path) -> str:
     try:
         open_store(directory, GENESIS_HASH)
     except StoreBusy as busy:
-        return busy.what
+        return busy.cause
     return "opened"
 
 

@@ -46,7 +46,7 @@ def test_default_members_match_what_tools_expect() -> None:
 def test_rejects_other_validator_counts(n: int) -> None:
     with pytest.raises(OperatorError) as caught:
         plan_members(n)
-    assert caught.value.code == "E070"
+    assert caught.value.number == "E070"
 
 
 def test_free_ports_are_distinct_and_in_range() -> None:
@@ -164,10 +164,10 @@ def test_rejects_a_damaged_state_file(tmp_path: Path) -> None:
         state.write_text(broken, "utf-8")
         with pytest.raises(OperatorError) as caught:
             load_testnet(tmp_path)
-        assert caught.value.code == "E060"
+        assert caught.value.number == "E060"
     with pytest.raises(OperatorError) as unknown:
         network.node("hospital-z")
-    assert unknown.value.code == "E061"
+    assert unknown.value.number == "E061"
     assert "hospital-a" in unknown.value.cause
 
 
@@ -265,7 +265,7 @@ def test_launcher_prefixes_each_node_command_with_its_name(tmp_path: Path) -> No
     assert load_testnet(tmp_path).launcher_of("hospital-b") == ["env", "--", "NODE=hospital-b here"]
     with pytest.raises(OperatorError) as caught:
         processes.spawn(network.directory("hospital-b"), ["no-such-launcher"])
-    assert caught.value.code == "E041"
+    assert caught.value.number == "E041"
     assert "no-such-launcher" in caught.value.cause
 
 

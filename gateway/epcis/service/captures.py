@@ -26,7 +26,7 @@ from client.event_capture import CapturedEvent, readers_category
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
 from gateway.epcis.model.documents import ResultEvent
-from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, of_rejection
+from gateway.epcis.problem import EVENT_EXISTS, EpcisProblem, Recorded, to_problem
 from gateway.epcis.service.composing import Composer
 from gateway.epcis.service.event_documents import Committed, Opened
 from gateway.epcis.service.events import Events
@@ -377,10 +377,9 @@ def _size(job: Job) -> int:
 
 
 def _exists(event: PlannedEvent, differs: str) -> EpcisProblem:
-    status, exception = of_rejection(EVENT_EXISTS)
     return EpcisProblem(
-        status,
-        exception,
+        409,
+        "ResourceAlreadyExistsException",
         EVENT_EXISTS,
         f"a different event with this ID is already on the chain: {differs}",
         field=event.pointer("eventID"),
@@ -393,17 +392,10 @@ def error_of(
 ) -> JobError:
     """Converts `error` to a `JobError` that says which of `events` failed, if that is known."""
     index, field = _event_at(error.field, events)
-    explained = REJECTIONS.get(error.code)
-    fix = explained.fix if explained else ""
-    if isinstance(error, EpcisProblem):
-        detail, exception, status = error.detail, error.exception, error.status
-        fix = error.fix
-    elif isinstance(error, InvalidMessage):
-        detail, exception, status = error.cause, "ValidationException", 400
-    else:
-        detail = explained.rule if explained else "the ledger's rules rejected the event"
-        status, exception = of_rejection(error.code)
-    return JobError(exception, error.code, "Event rejected", detail, status, index, field, fix)
+    found, title = to_problem(error), "Event rejected"
+    return JobError(
+        found.exception, found.code, title, found.cause, found.status, index, field, found.fix
+    )
 
 
 _UNEXPECTED: Final = JobError(

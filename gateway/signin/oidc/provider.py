@@ -15,6 +15,7 @@ import aiohttp
 import jwt
 import msgspec
 
+from chain.errors import Kind, MedlockError
 from ledger.schema.identity import LeasedKind
 from node.operator.config import is_private_url
 
@@ -56,8 +57,12 @@ class OidcSettings:
     acr_values: tuple[str, ...] = ()
 
 
-class NotAccepted(Exception):  # noqa: N818 - what it is
+class NotAccepted(MedlockError):  # noqa: N818 - names the condition
     """The identity provider denied the user or the authorization code."""
+
+    code, kind = "oidc.not_accepted", Kind.UNAUTHENTICATED
+    cause = "the sign-in has expired or was denied by the identity provider"
+    fix = "sign in again"
 
 
 class ProviderError(Exception):

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from chain.errors import Rejected
+from chain.errors import Kind, MedlockError, Rejected
 from gateway.core.chain import Chain
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
@@ -39,8 +39,12 @@ _TIME_BYTES: Final = 8
 _ID_BYTES: Final = 16
 
 
-class NoRole(Exception):  # noqa: N818 - what it is
+class NoRole(MedlockError):  # noqa: N818 - names the condition
     """The user is authenticated but has no role that maps to the requested kind of principal."""
+
+    code, kind = "oidc.no_role", Kind.DENIED
+    cause = "your account does not have the required role"
+    fix = "ask your organization's account administrator to assign the role"
 
 
 class Lease(NamedTuple):

@@ -219,7 +219,7 @@ def _error_line(transaction_id: str | None, error: Exception) -> bytes:
         "id": transaction_id,
         "code": problem.code,
         "field": problem.field,
-        "detail": problem.detail,
+        "detail": problem.cause,
     }
     if isinstance(error, Busy):
         line["retry_after_s"] = error.retry_after_s

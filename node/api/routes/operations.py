@@ -38,7 +38,6 @@ from node.api.server.paging import or_404
 from node.api.server.parameters import identifier, named
 from node.api.server.problems import Problem
 from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
-from node.backend import NotReady
 from node.blocks.authentication import signing_payload
 
 ROUTES: Final = Router()
@@ -144,11 +143,7 @@ def _evidence(verified: VerifiedEvidence, genesis_hash: bytes) -> Equivocation:
 @ROUTES.get(endpoints.READINESS, _STATUS, problems=(503,))
 async def get_readiness(call: Call) -> ReadinessStatements:
     """Returns the node's signed statements that it is ready to vote."""
-    try:
-        return ReadinessStatements(call.backend.readiness())
-    except NotReady as error:
-        fix = "run medlock why-stalled to see which votes are missing"
-        raise Problem(503, "node.not_ready", error.cause, fix=fix, headers=_RETRY_SOON) from None
+    return ReadinessStatements(call.backend.readiness())
 
 
 @ROUTES.route("GET /healthz", PUBLIC, responds_with(OBJECT))

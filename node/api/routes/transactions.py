@@ -145,7 +145,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
         # The time is 0 if the earlier actions are still pending or in the same transaction.
         if allowed_ms := rate.allowed_from_ms(recent):
             when = dt.datetime.fromtimestamp(allowed_ms // 1_000 + 1, dt.UTC)
-            problem.detail += f" The action is possible again at {when.isoformat()}."
+            problem.cause += f" The action is possible again at {when.isoformat()}."
             problem.extra["allowed_from_ms"] = allowed_ms
     if error.code == "emergency.review_overdue" and _may_see(call, raw):
 
@@ -155,7 +155,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
 
         overdue = await read_state(call, overdue_emergency)
         if overdue is not None:
-            problem.detail += f" The overdue review is for emergency {overdue.hex()}."
+            problem.cause += f" The overdue review is for emergency {overdue.hex()}."
             problem.extra["emergency"] = overdue.hex()
     return problem
 

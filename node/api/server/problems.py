@@ -15,8 +15,8 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from chain.errors import InvalidMessage, Rejected
-from ledger.codes import INVALID, REJECTIONS
+from chain.errors import Kind, MedlockError
+from ledger.codes import explanation_of
 from node.backend import Busy
 from node.health.condition import CUT_OFF, Reason
 from storage.errors import AttachmentDamaged, AttachmentMissing
@@ -24,14 +24,6 @@ from storage.errors import AttachmentDamaged, AttachmentMissing
 LOG: Final = logging.getLogger("medlock.api")
 CONTENT_TYPE: Final = "application/problem+json"
 
-_STATUS: Final = {
-    "attachment.committed_already": 409,
-    "codec.too_large": 413,
-    "transaction.too_large": 413,
-    "transaction.attachments_too_large": 413,
-    "transaction.committed": 409,
-    "transaction.failed": 500,
-}
 _OWN_FAULTS: Final = ("database.", "local_log.", "storage.", "wallet.")
 """The prefixes of the error codes that always mean a fault of this node, not of the request."""
 _OWN_FAULT_FIX: Final = (
@@ -46,7 +38,7 @@ _MISJUDGING: Final = CUT_OFF | {"clock.differs"}
 """The reasons for not being ready that can make a node reject a correct request."""
 
 
-class Problem(Exception):  # noqa: N818 - RFC 9457's word
+class Problem(MedlockError):  # noqa: N818 - names the condition
     """An HTTP error response. `detail` and `fix` must never contain text from the request."""
 
     def __init__(
@@ -60,12 +52,9 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         headers: Mapping[str, str] | None = None,
         extra: Mapping[str, Any] | None = None,
     ) -> None:
-        super().__init__(code)
+        self.kind = Kind.of(status)
+        super().__init__(code, detail, fix, field)
         self.status = status
-        self.code = code
-        self.detail = detail
-        self.field = field
-        self.fix = fix
         self.headers = dict(headers or {})
         self.extra = dict(extra or {})
 
@@ -76,16 +65,16 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
             "title": HTTPStatus(self.status).phrase,
             "status": self.status,
             "code": self.code,
-            "detail": self.detail,
+            "detail": self.cause,
             "field": self.field,
             "fix": self.fix,
             **self.extra,
         }
 
     def explained(self, explain: "Explain") -> "Problem":
-        """Replaces this error's `detail` and `fix` texts with those that `explain` returns, given
+        """Replaces this error's `cause` and `fix` texts with those that `explain` returns, given
         the status, code, detail and fix. Returns this error."""
-        self.detail, self.fix = explain(self.status, self.code, self.detail, self.fix)
+        self.cause, self.fix = explain(self.status, self.code, self.cause, self.fix)
         return self
 
     def response(self) -> web.Response:
@@ -152,19 +141,8 @@ def of(error: Exception) -> Problem:
     match error:
         case Problem():
             return error
-        case InvalidMessage():
-            return _of_invalid(error)
-        case Rejected():
-            return _of_rejected(error)
-        case Busy():
-            return Problem(
-                503,
-                error.code,
-                error.cause,
-                fix=f"send the same request again in {error.retry_after_s} s",
-                headers={"Retry-After": str(error.retry_after_s)},
-                extra={"retry_after_s": error.retry_after_s},
-            )
+        case MedlockError(is_private=False):
+            return _of_error(error)
         case web.HTTPException() | web.RequestPayloadError():
             return _of_http(error)
         case _:
@@ -230,27 +208,17 @@ def _respond(error: Exception, explain: Explain) -> web.StreamResponse:
     return of(error).explained(explain).response()
 
 
-def _of_invalid(error: InvalidMessage) -> Problem:
-    explained = INVALID.get(error.code)
-    rule = explained.rule if explained else "the message is invalid"
-    return Problem(
-        _STATUS.get(error.code, 400),
-        error.code,
-        error.cause or rule,
-        field=error.field,
-        fix=explained.fix if explained else "see the schema in /openapi.json",
-    )
-
-
-def _of_rejected(error: Rejected) -> Problem:
-    explained = REJECTIONS.get(error.code)
-    return Problem(
-        422,
-        error.code,
-        explained.rule if explained else "the ledger's rules do not allow this",
-        field=error.field,
-        fix=explained.fix if explained else "",
-    )
+def _of_error(error: MedlockError) -> Problem:
+    rule, fix = explanation_of(error)
+    problem = Problem(error.status, error.code, error.cause or rule, field=error.field, fix=fix)
+    problem.kind = error.kind
+    if wait_s := error.retry_after_s:
+        problem.fix = fix or f"send the same request again in {wait_s} s"
+        problem.headers["Retry-After"] = str(wait_s)
+        problem.extra["retry_after_s"] = wait_s
+    elif error.kind is Kind.INVALID:
+        problem.fix = fix or "see the schema in /openapi.json"
+    return problem
 
 
 def _of_http(error: web.HTTPException | web.RequestPayloadError) -> Problem:

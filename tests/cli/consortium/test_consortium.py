@@ -287,7 +287,7 @@ def test_rejects_a_malformed_readiness_file(cli: GovernanceCommands, text: str) 
         *(*VOTE, opened, "for", "--readiness", cli.file("wrong.json", text)),
         *("--as", "regulator-administrator"),
     )
-    assert reply["code"] == "E018"
+    assert reply["number"] == "E018"
 
 
 def test_invalid_arguments_are_usage_errors(cli: GovernanceCommands) -> None:
@@ -299,9 +299,9 @@ def test_invalid_arguments_are_usage_errors(cli: GovernanceCommands) -> None:
         ("consortium", "proposal", "show", "xyz"),
     ):
         reply = cli.fails(*arguments, "--as", "regulator-administrator")
-        assert (reply["code"], reply["exit_code"]) == ("E070", 2)
+        assert (reply["number"], reply["exit_code"]) == ("E070", 2)
     unknown = cli.fails(*VOTE, "0" * 32, "for", "--as", "regulator-administrator")
-    assert unknown["code"] == "E034"
+    assert unknown["number"] == "E034"
     by_doctor = cli.fails(
         "consortium", "validator", "admit", "hospital-b", "--as", "hospital-b-doctor"
     )
@@ -489,7 +489,7 @@ def test_hand_over_names_missing_keys_and_waits_for_the_vote(cli: GovernanceComm
     cli.submit("hospital-b-administrator", OrganizationRekey(ENCRYPTION, 0))
     assert "--lost-key 2-2 --loss" in cli.fails(*hand_over(cli.proposed(*remove)))["fix"]
     for wrong in (("--lost-key", "2"), ("--loss", "x"), ("--lost-key", "2-", "--loss", "x")):
-        assert cli.fails(*remove, *wrong, "--as", "regulator-administrator")["code"] == "E070"
+        assert cli.fails(*remove, *wrong, "--as", "regulator-administrator")["number"] == "E070"
     proposal = cli.proposed(*remove, "--lost-key", "2", "--loss", "its newest records")
     assert "the proposal is open" in cli.fails(*hand_over(proposal))["cause"]
     assert cli.vote(proposal, "hospital-a")["status"] == "open"

@@ -95,7 +95,7 @@ def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
     old, about = ("--as", cli.patient), ("--patient", cli.pseudonym)
     with cli.cosigning("phone"):
         wrong = cli.fails("recovery", "open", cli.pseudonym, "--fingerprint", "AAAA", *DESK)
-    assert wrong["code"] == "E050"
+    assert wrong["number"] == "E050"
     assert [each["kind"] for each in changes(cli, *old)] == ["first_keys"]
     with cli.cosigning("phone") as option:
         change = cli.ok("recovery", "open", cli.pseudonym, *option, *DESK)["change"]
@@ -103,7 +103,7 @@ def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
         assert option[1] in cli.output("identity", "list", *reader)
     cli.ok("identity", "approve", change, *OFFICER)
     assert "identity.not_due" in cli.fails("identity", "complete", change, *DESK)["cause"]
-    assert cli.fails("identity", "list", *about, "--as", "hospital-b-auditor")["code"] == "E034"
+    assert cli.fails("identity", "list", *about, "--as", "hospital-b-auditor")["number"] == "E034"
     cli.ok("identity", "cancel", change, *old)
     cli.ok("identity", "overrule", change, "--as", "hospital-b-auditor")
     cli.fails("record", "list", "--as", "phone")
@@ -113,7 +113,7 @@ def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
 
 
 def test_recovery_sheet_restores_a_working_wallet(cli: PatientCommands, home: Path) -> None:
-    assert cli.fails("recovery", "sheet", *DESK)["code"] == "E070"
+    assert cli.fails("recovery", "sheet", *DESK)["number"] == "E070"
     with started("recovery", "restore", home / "again.wallet") as restoring:
         restoring.communicate(cli.output("recovery", "sheet", "--as", cli.patient), timeout=60)
     assert "Observation" in cli.output("record", "get", cli.record, "--as", home / "again.wallet")

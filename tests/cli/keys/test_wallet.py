@@ -23,7 +23,7 @@ def test_wallet_can_be_created_shown_and_exported(
     assert card == made.document["card"]
     assert card["kind"] == "patient"
     wrong = medlock.run("wallet", "show", path, "--passphrase-fd", descriptor(b"two"), "--json")
-    assert (wrong.code, wrong.error["code"]) == (5, "E031")
+    assert (wrong.code, wrong.error["number"]) == (5, "E031")
     copied = medlock.run(
         *("wallet", "export", path, "-o", tmp_path / "copy.wallet"),
         *("--passphrase-fd", descriptor(b"one"), "--new-passphrase-fd", descriptor(b"three")),

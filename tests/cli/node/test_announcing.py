@@ -68,7 +68,7 @@ class TestInit:
         assert before == {each: each.read_bytes() for each in before}
         assert len(keys_of(path)) == 1, "the existing passphrase must unlock it"
         again = medlock.run(*join, "--json")
-        assert (again.code, again.error["code"]) == (3, "E008")
+        assert (again.code, again.error["number"]) == (3, "E008")
 
     @pytest.mark.parametrize(
         ("options", "code"),
@@ -86,7 +86,7 @@ class TestInit:
         failure = medlock.run(
             "init", "--genesis", testnet / "genesis.json", "--dir", path, *options, "--json"
         )
-        assert failure.error["code"] == code
+        assert failure.error["number"] == code
         assert not path.exists()
 
     def test_leaves_another_members_directory_unchanged(
@@ -147,7 +147,7 @@ class TestRotateKey:
         path = testnet / "hospital-a"
         with Directory(path).lock("http://127.0.0.1:1"):
             failure = medlock.run("node", "rotate-key", "--dir", path, "--json")
-        assert failure.error["code"] == "E014"
+        assert failure.error["number"] == "E014"
         assert len(keys_of(path)) == 1
 
 
@@ -155,13 +155,13 @@ class TestAnnounce:
     def test_rejects_an_invalid_address(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         failure = medlock.run("node", "announce", "--dir", path, "--address", "nowhere", "--json")
-        assert (failure.code, failure.error["code"]) == (2, "E070")
+        assert (failure.code, failure.error["number"]) == (2, "E070")
 
     def test_reports_a_missing_administrator_wallet(self, medlock: Terminal, testnet: Path) -> None:
         path = testnet / "hospital-a"
         (path / "keys" / "administrator.wallet").unlink()
         failure = medlock.run("node", "announce", "--dir", path, "--json")
-        assert failure.error["code"] == "E009"
+        assert failure.error["number"] == "E009"
         assert "administrator.wallet" in failure.error["cause"]
 
     def test_reports_an_unreachable_node(self, medlock: Terminal, testnet: Path) -> None:

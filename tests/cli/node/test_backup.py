@@ -113,7 +113,7 @@ def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -
         for each in maps:
             each.put(b"changed", b"newer")
         with Directory(NODE).lock(""):
-            assert backup(medlock, *restore, NODE).error["code"] == "E014"
+            assert backup(medlock, *restore, NODE).error["number"] == "E014"
         assert backup(medlock, *restore, NODE).code == 0
         for each in maps:
             assert each.items() == [(b"changed", b"newer"), (b"lost", b"canary")]
@@ -134,14 +134,14 @@ def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) ->
     for content, passphrase in cases:
         FILE.write_bytes(content)
         for command in (("verify", FILE), ("restore", FILE, "--dir", NEW)):
-            assert backup(medlock, *command, passphrase=passphrase).error["code"] == "E074"
+            assert backup(medlock, *command, passphrase=passphrase).error["number"] == "E074"
         assert not NEW.exists()
 
 
 def test_nothing_is_overwritten(medlock: Terminal) -> None:
     before = files(Path())
-    assert backup(medlock, "create", FILE, "--dir", NODE).error["code"] == "E070"
-    assert backup(medlock, "restore", FILE, "--dir", NODE).error["code"] == "E008"
+    assert backup(medlock, "create", FILE, "--dir", NODE).error["number"] == "E070"
+    assert backup(medlock, "restore", FILE, "--dir", NODE).error["number"] == "E008"
     assert files(Path()) == before
 
 
@@ -213,7 +213,7 @@ def test_replaced_key_is_named(medlock: Terminal, command: str, file: str, key: 
         f"backup.outdated: the last backup does not have the current keys/{file}"
     ]
     error = backup(medlock, "verify", FILE, "--dir", NODE).error
-    assert (error["code"], error["cause"]) == ("E075", f"the backup is older than {key}")
+    assert (error["number"], error["cause"]) == ("E075", f"the backup is older than {key}")
     assert backup(medlock, "create", "other", "--dir", NODE).code == 0
     assert warnings(NODE) == []
 
@@ -225,7 +225,7 @@ def test_only_the_administrator_wallet_may_have_its_own_passphrase(medlock: Term
         path.write_bytes(encrypt_wallet(wallet, b"its own", keys.RANDOM_PASSPHRASE, random_bytes))
 
     lock_separately(keys.ADMINISTRATOR_WALLET)
-    assert backup(medlock, "verify", FILE, "--dir", NODE).error["code"] == "E075"
+    assert backup(medlock, "verify", FILE, "--dir", NODE).error["number"] == "E075"
     for command in ("create", "verify"):
         outcome = backup(medlock, command, "other", "--dir", NODE)
         assert (outcome.code, outcome.err.count("administrator.wallet was not checked")) == (0, 1)
@@ -240,7 +240,7 @@ def test_backup_from_before_the_object_store_is_outdated(medlock: Terminal) -> N
     (NODE / "gateway").mkdir()
     (NODE / "objects").write_text("https://s3.hospital.example/medlock/node-1\n")
     error = backup(medlock, "verify", FILE, "--dir", NODE).error
-    assert (error["code"], "storage.objects" in error["cause"]) == ("E075", True)
+    assert (error["number"], "storage.objects" in error["cause"]) == ("E075", True)
     assert backup(medlock, "create", "other", "--dir", NODE).code == 0
     assert (backup(medlock, "verify", "other", "--dir", NODE).code, warnings(NODE)) == (0, [])
 
@@ -257,8 +257,8 @@ def test_backup_from_before_the_first_start_gives_a_gateway_that_opens(medlock: 
 def test_forgotten_votes_are_lost_until_the_loss_is_accepted(medlock: Terminal) -> None:
     forget = ("votes", "forget", "--json", "--dir")
     with Directory(NODE).lock(""):
-        assert medlock.run(*forget, NODE).error["code"] == "E014"
-    assert medlock.run(*forget, NEW).error["code"] == "E001"
+        assert medlock.run(*forget, NODE).error["number"] == "E014"
+    assert medlock.run(*forget, NEW).error["number"] == "E001"
     assert condition(NODE) == "ok"
     for _ in range(2):
         assert medlock.run(*forget, NODE).code == 0

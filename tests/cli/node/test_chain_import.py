@@ -97,7 +97,7 @@ def test_import_equals_a_replay_and_never_overwrites_a_chain(
     done = run(medlock, directory, chain.export().read(), "--trusted", tip).document
     assert f"{done['height']}:{done['block_hash']}" == tip
     assert medlock.run("chain", "verify", "export", "--dir", directory.path).code == 0
-    assert run(medlock, directory, chain.export().read()).error["code"] == "E081"
+    assert run(medlock, directory, chain.export().read()).error["number"] == "E081"
     assert_equals_replay(directory, chain)
 
 
@@ -161,7 +161,7 @@ def test_forged_export_is_rejected_and_leaves_nothing_behind(
 ) -> None:
     forge, message = FORGERIES[name]
     error = run(medlock, directory, forge(frames_of(chain))).error
-    assert (error["code"], error["exit_code"]) == ("E050", 7)
+    assert (error["number"], error["exit_code"]) == ("E050", 7)
     assert message in error["cause"]
     assert "run the command again" in error["fix"]
     assert not directory.data_path.exists()
@@ -187,7 +187,7 @@ def test_endless_state_does_not_fill_the_disk(
     directory.config_path.write_text(f"development = true\n[storage]\n{limits}")
     pages = [[[[number.to_bytes(4), random_bytes(1 << 20)]]] for number in range(20)]
     error = run(medlock, directory, encoded(frames_of(chain)[:STATE] + pages)).error
-    assert error["code"] == "E028"
+    assert error["number"] == "E028"
     assert error["cause"].startswith("the state after entry")
     assert disk_capacity(directory.path, quota)[1] > 0
     shutil.rmtree(error["fix"].rpartition("delete ")[2])
@@ -300,7 +300,7 @@ def test_download_that_breaks_or_stalls_continues_after_its_last_block(
         assert "block 3: the export is truncated" in medlock.run(*command).error["cause"]
         error = medlock.run(*command, "--timeout", "3").error
         released.set()
-        assert error["code"] == "E082"
+        assert error["number"] == "E082"
         assert error["cause"] == "block 5: the download stalled: less than 64 KiB arrived in 3 s"
         assert not directory.data_path.exists()
         assert medlock.run(*command).code == 0

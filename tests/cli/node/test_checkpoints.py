@@ -81,7 +81,7 @@ def test_unusable_checkpoint_is_rejected_with_its_reason(
     (tmp_path / "bad").write_text(json.dumps(document)[:cut])
     options = ("--dir", files, "--checkpoint", tmp_path / "bad", "--json")
     failure = medlock.run("receipt", "verify", files / "real.receipt", *options).error
-    assert (failure["code"], code in failure["cause"]) == ("E038", True)
+    assert (failure["number"], code in failure["cause"]) == ("E038", True)
     assert "medlock chain checkpoint" in failure["fix"]
 
 
@@ -147,7 +147,7 @@ def test_find_peers_rejects_a_history_that_contradicts_the_store(serving: Any) -
         real.copy_first_block()
     with serving("forged") as forged:
         failure = forged.find_peers().error
-    assert (failure["code"], "block 1 contradicts" in failure["cause"]) == ("E038", True)
+    assert (failure["number"], "block 1 contradicts" in failure["cause"]) == ("E038", True)
     assert forged.own.members() is None
 
 

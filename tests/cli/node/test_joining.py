@@ -85,7 +85,7 @@ class TestFingerprints:
         init(medlock, "a", "--role", "hospital", path="impostor")
         medlock.run("genesis", "create", "impostor/card.json", "-o", "a/genesis.json", "--force")
         failure = medlock.run("genesis", "show", "--dir", "a", "--json").error
-        assert failure["code"] == "E007"
+        assert failure["number"] == "E007"
         assert of_card("impostor") in failure["cause"]
 
     @pytest.mark.parametrize("command", ["genesis show", "consortium organization card"])
@@ -109,8 +109,8 @@ class TestNewcomer:
     def test_rejects_a_genesis_file_with_another_fingerprint(self, medlock: Terminal) -> None:
         options = ("--role", "clinic", "--genesis", GENESIS, "--fingerprint")
         failure = init(medlock, "lab", *options, of_card("a"))
-        assert (failure["code"], Path("lab").exists()) == ("E006", False)
-        assert init(medlock, "lab", *options, of_genesis()[:-1])["code"] == "E070"
+        assert (failure["number"], Path("lab").exists()) == ("E006", False)
+        assert init(medlock, "lab", *options, of_genesis()[:-1])["number"] == "E070"
         as_dictated = of_genesis().upper().replace("-", " ")
         assert init(medlock, "lab", *options, as_dictated)["genesis_fingerprint"] == of_genesis()
 

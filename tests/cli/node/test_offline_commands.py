@@ -130,7 +130,7 @@ def test_init_does_not_overwrite_an_existing_directory(medlock: Terminal, tmp_pa
     a = member(medlock, tmp_path / "a", "hospital-a")
     before = {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
     again = medlock.run("init", "--org", "b", "--role", "clinic", "--dir", a, "--json")
-    assert (again.code, again.error["code"]) == (3, "E008")
+    assert (again.code, again.error["number"]) == (3, "E008")
     assert before == {path: path.read_bytes() for path in a.rglob("*") if path.is_file()}
 
 
@@ -168,7 +168,7 @@ def test_run_reports_a_missing_genesis_file(medlock: Terminal, tmp_path: Path) -
         cwd=ROOT,
     )
     assert outcome.returncode == 3
-    assert json.loads(outcome.stderr.splitlines()[-1])["error"]["code"] == "E006"
+    assert json.loads(outcome.stderr.splitlines()[-1])["error"]["number"] == "E006"
 
 
 @pytest.mark.parametrize(
@@ -184,7 +184,7 @@ def test_invalid_apps_or_staff_names_fail_validation(
     for invalid in ("[", f"Lindqvist = {valid}", f"{'ab' * 16} = 5"):
         (a / name).write_text(invalid)
         failure = medlock.run("config", "validate", "--dir", a, "--json")
-        assert (failure.code, failure.error["code"]) == (3, "E002")
+        assert (failure.code, failure.error["number"]) == (3, "E002")
         assert name in failure.error["cause"]
         assert "Lindqvist" not in failure.err
     (a / name).unlink()
@@ -211,7 +211,7 @@ def test_invalid_client_keys_fail_validation_and_startup(medlock: Terminal, tmp_
     )
     assert validated.code == started.returncode == 3
     for error in (validated.error, json.loads(started.stderr.splitlines()[-1])["error"]):
-        assert error["code"] == "E025"
+        assert error["number"] == "E025"
         assert f"{registered}: jwks.private_key at keys[0].k" in error["cause"]
     assert "c2VjcmV0" not in started.stderr
     assert not (a / "data").exists()
@@ -220,14 +220,14 @@ def test_invalid_client_keys_fail_validation_and_startup(medlock: Terminal, tmp_
 def test_stop_and_status_report_a_stopped_node(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a", "--api-listen", "127.0.0.1:1")
     assert (stopped := medlock.run("stop", "--dir", a, "--json")).code == 4
-    assert stopped.error["code"] == "E021"
+    assert stopped.error["number"] == "E021"
     status = medlock.run("status", "--dir", a, "--json", "--timeout", "0.2")
-    assert (status.code, status.error["code"]) == (4, "E020")
+    assert (status.code, status.error["number"]) == (4, "E020")
 
 
 def test_inspect_checks_a_node_that_has_never_run(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
-    assert medlock.run("inspect", "--dir", a, "--json").error["code"] == "E006"
+    assert medlock.run("inspect", "--dir", a, "--json").error["number"] == "E006"
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     shown = medlock.run("inspect", "--dir", a, "--json")
     assert shown.code == 0
@@ -303,11 +303,11 @@ def test_accept_loss_requires_confirmation(
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     failure = medlock.run(*accept_loss(a, "--yes", "--json"))
-    assert (failure.code, failure.error["code"]) == (1, "E054"), "the vote record is intact"
+    assert (failure.code, failure.error["number"]) == (1, "E054"), "the vote record is intact"
     for slot in ("slot-0", "slot-1"):
         (a / "votes" / slot).write_bytes(b"")
     lost = sorted((path.name, path.stat().st_size) for path in (a / "votes").rglob("*"))
-    assert medlock.run(*accept_loss(a, "--json")).error["code"] == "E070", "--json requires --yes"
+    assert medlock.run(*accept_loss(a, "--json")).error["number"] == "E070", "--json requires --yes"
     for answer in ("n\n", ""):
         monkeypatch.setattr("sys.stdin", io.StringIO(answer))
         declined = medlock.run(*accept_loss(a))
@@ -317,7 +317,7 @@ def test_accept_loss_requires_confirmation(
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     assert "Ada allowed this node to vote" in medlock.run(*accept_loss(a)).out
     assert medlock.run("inspect", "--dir", a, "--json").document["votes"]["condition"] == "ok"
-    assert medlock.run(*accept_loss(a, "--yes", "--json")).error["code"] == "E054", (
+    assert medlock.run(*accept_loss(a, "--yes", "--json")).error["number"] == "E054", (
         "the record is intact again"
     )
     shutil.rmtree(a / "votes")
@@ -341,7 +341,9 @@ def test_accept_loss_shows_the_heights_at_risk(medlock: Terminal, tmp_path: Path
     data = a / "data" / "CURRENT"
     data.unlink()
     damaged = medlock.run(*accept_loss(a, "--yes", "--json"))
-    assert (damaged.code, damaged.error["code"]) == (7, "E051"), "the store must be repaired first"
+    assert (damaged.code, damaged.error["number"]) == (7, "E051"), (
+        "the store must be repaired first"
+    )
 
 
 def test_accept_loss_requires_a_stopped_node_and_a_reason(
@@ -351,12 +353,12 @@ def test_accept_loss_requires_a_stopped_node_and_a_reason(
     shutil.rmtree(a / "votes")
     with Directory(a).lock("http://127.0.0.1:1"):
         running = medlock.run(*accept_loss(a, "--yes", "--json"))
-    assert running.error["code"] == "E014"
+    assert running.error["number"] == "E014"
     for words in ("", " ", "x" * 201):
         reply = medlock.run(*accept_loss(a, "--yes", "--json", "--reason", words))
-        assert (reply.code, reply.error["code"]) == (2, "E070")
+        assert (reply.code, reply.error["number"]) == (2, "E070")
     b = member(medlock, tmp_path / "b", "pharmacy", "--no-node")
-    assert medlock.run(*accept_loss(b, "--yes", "--json")).error["code"] == "E070"
+    assert medlock.run(*accept_loss(b, "--yes", "--json")).error["number"] == "E070"
     assert not (a / "votes").exists()
 
 
@@ -376,7 +378,7 @@ def test_config_show_reports_origins(
     assert shown["api.listen"]["origin"] == "node.toml: api.listen"
     (a / "node.toml").write_text("[api]\nlisten = 5\n", "utf-8")
     failure = medlock.run("config", "validate", "--dir", a, "--json")
-    assert (failure.code, failure.error["code"]) == (3, "E004")
+    assert (failure.code, failure.error["number"]) == (3, "E004")
 
 
 def test_invalid_receipt_or_export_is_an_integrity_failure(
@@ -387,7 +389,7 @@ def test_invalid_receipt_or_export_is_an_integrity_failure(
     for content, command in itertools.product((b"", b"\x01\x90", b"{}"), ("receipt", "chain")):
         Path("file").write_bytes(content)
         outcome = medlock.run(command, "verify", "file", "--genesis", "genesis.json", "--json")
-        assert (outcome.code, outcome.error["code"]) == (7, "E050")
+        assert (outcome.code, outcome.error["number"]) == (7, "E050")
 
 
 @pytest.mark.parametrize("listener", ["api", "p2p"])

@@ -79,7 +79,7 @@ def test_unknown_wallet_gets_the_public_status_of_an_unready_node(watched: Watch
 
 def test_unknown_wallet_is_an_error_at_a_ready_node(watched: WatchedNode) -> None:
     failure = watched.status("--dir", watched.stranger(), "--json")
-    assert (failure.code, failure.error["code"]) == (5, "E030")
+    assert (failure.code, failure.error["number"]) == (5, "E030")
     assert "admitted" in failure.error["fix"]
 
 
@@ -101,7 +101,7 @@ def test_full_status_includes_readiness(
 def test_wait_returns_when_ready_or_reports_the_reason(watched: WatchedNode) -> None:
     watched.reasons = (OUT_OF_REACH,)
     late = watched.status("--api", watched.url, "--wait", "--timeout", "0.2", "--json")
-    assert (late.code, late.error["code"]) == (6, "E041")
+    assert (late.code, late.error["number"]) == (6, "E041")
     assert OUT_OF_REACH.cause in late.error["why"]
     recovery = threading.Timer(0.2, setattr, (watched, "reasons", ()))
     recovery.start()

@@ -116,7 +116,7 @@ async def put_rejected(clinic: Clinic, status: int, code: str, **options: str) -
 async def stall(clinic: Clinic, **options: str) -> bytes:
     """Makes a put that times out, and returns the transaction that was sent."""
     error = await put_rejected(clinic, 504, "transaction.not_committed_in_time", **options)
-    assert (error.code, error.exit_code) == ("E040", 6)
+    assert (error.number, error.exit_code) == ("E040", 6)
     sent = [_submission(each) for each in clinic.node.bodies]
     return bytes([each for each in sent if each is not None][-1].transaction)
 
@@ -271,14 +271,14 @@ async def test_second_submission_completes_the_first(clinic: Clinic) -> None:
 
 
 async def test_rejection_leaves_no_intent_or_key(clinic: Clinic) -> None:
-    assert (await put_rejected(clinic, 422, "record.exists")).code == "E033"
+    assert (await put_rejected(clinic, 422, "record.exists")).number == "E033"
     assert (clinic.intents, clinic.wallet.category_keys) == ([], ())
     await clinic.put()
 
 
 async def test_rejection_after_a_timeout_keeps_the_intent(clinic: Clinic) -> None:
     raw = await stall(clinic)
-    assert (await put_rejected(clinic, 403, "auth.denied")).code == "E030"
+    assert (await put_rejected(clinic, 403, "auth.denied")).number == "E030"
     assert len(clinic.intents) == 1
     assert commit(clinic, raw).ok
     printed = await clinic.put()

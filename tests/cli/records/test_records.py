@@ -38,7 +38,7 @@ def cli(patient_cli: PatientCommands) -> PatientCommands:
 
 def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
     denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
-    assert (denied["code"], denied["exit_code"]) == ("E032", 5)
+    assert (denied["number"], denied["exit_code"]) == ("E032", 5)
     assert denied["cause"].startswith("key.not_sealed_to_us: Access denied: no active consent")
 
     note = cli.file("note", CANARY)
@@ -74,7 +74,7 @@ def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) 
     assert access["actor"] == cli.id_of("hospital-b")
 
     cli.ok("consent", "revoke", decided["consent"], "--as", cli.patient)
-    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["code"] == "E032"
+    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["number"] == "E032"
     assert cli.ok("consent", "list", "--as", cli.patient)["consents"] == []
     (ended,) = cli.ok("consent", "list", "--all", "--as", cli.patient)["consents"]
     assert ended["status"] == "ended"
@@ -84,7 +84,7 @@ def test_ledger_rejects_a_reader_from_another_organization(cli: PatientCommands)
     """Hospital A's clinician may read, but hospital B may not read on their behalf."""
     foreign = cli.id_of("hospital-a-doctor")
     failure = cli.fails("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
-    assert (failure["code"], "access.not_reader" in failure["cause"]) == ("E033", True)
+    assert (failure["number"], "access.not_reader" in failure["cause"]) == ("E033", True)
 
 
 def test_clinician_without_a_gateway_is_redirected_before_logging(cli: PatientCommands) -> None:
@@ -92,9 +92,9 @@ def test_clinician_without_a_gateway_is_redirected_before_logging(cli: PatientCo
     cli.permit()
     read = ("record", "get", cli.record, "--as", "hospital-b-doctor")
     failure = cli.fails(*read)
-    assert (failure["code"], "gateway" in failure["fix"]) == ("E036", True)
+    assert (failure["number"], "gateway" in failure["fix"]) == ("E036", True)
     other = cli.id_of("hospital-b")
-    assert cli.fails(*read, "--actor", other)["code"] == "E070"
+    assert cli.fails(*read, "--actor", other)["number"] == "E070"
     assert cli.ok("access", "log", "--as", cli.patient)["accesses"] == []
 
 
@@ -163,14 +163,14 @@ def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> N
 def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
     asked = cli.ok("access", "request", "--patient", cli.pseudonym, "--as", "hospital-b")
     decide = ("access", "decide", asked["request"])
-    assert cli.fails(*decide, "--as", cli.patient)["code"] == "E070"
+    assert cli.fails(*decide, "--as", cli.patient)["number"] == "E070"
     assert cli.ok(*decide, "--deny", "--as", cli.patient)["consent"] is None
     again = cli.fails(*decide, "--permit", "--as", cli.patient)
-    assert (again["code"], again["exit_code"]) == ("E033", 1)
+    assert (again["number"], again["exit_code"]) == ("E033", 1)
     assert "access.decided_already" in again["cause"]
     assert again["why"] == REJECTIONS["access.decided_already"].rule
     unknown = cli.fails("access", "decide", cli.pseudonym * 2, "--deny", "--as", cli.patient)
-    assert unknown["code"] == "E034"
+    assert unknown["number"] == "E034"
     (listed,) = cli.ok("access", "requests", "--as", cli.patient)["requests"]
     assert (listed["effect"], listed["consent"]) == ("deny", None)
 
@@ -179,7 +179,7 @@ def test_key_grant_timeout_names_the_author(cli: PatientCommands) -> None:
     cli.permit()
     cli.command_node.held_back = (KeyGrant,)
     late = cli.fails("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
-    assert (late["code"], late["exit_code"]) == ("E044", 6)
+    assert (late["number"], late["exit_code"]) == ("E044", 6)
     assert "hospital-a" in late["cause"]
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
@@ -209,10 +209,10 @@ def test_standing_consent_includes_the_keys(cli: PatientCommands) -> None:
     failure = cli.fails(
         *("consent", "grant", "hospital-b", "--deny", "--standing", "--as", cli.patient)
     )
-    assert failure["code"] == "E070"
+    assert failure["number"] == "E070"
     doctor = cli.id_of("hospital-b-doctor")
     failure = cli.fails("consent", "grant", doctor, "--standing", "--as", cli.patient)
-    assert failure["code"] == "E070"
+    assert failure["number"] == "E070"
 
 
 def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
@@ -282,17 +282,17 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     summary = put["records"][0]["id"]
     doctor = cli.id_of("hospital-b-doctor")
     read = ("--purpose", "ETREAT", "--actor", doctor, "--as", "hospital-b")
-    assert cli.fails("record", "get", summary, *read)["code"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["number"] == "E032"
     start = ("emergency", "open", "--patient", cli.pseudonym, "--as", "hospital-b-doctor")
-    assert cli.fails(*start)["code"] == "E070", "a reason is required"
+    assert cli.fails(*start)["number"] == "E070", "a reason is required"
     reason = cli.file("reason", CANARY)
     opened = cli.ok(*start, "--note-file", reason)
     assert json.loads(cli.run("record", "get", summary, *read).out)["resourceType"] == (
         "AllergyIntolerance"
     )
-    assert cli.fails("record", "get", cli.record, *read)["code"] == "E032"
+    assert cli.fails("record", "get", cli.record, *read)["number"] == "E032"
     treat = ("--actor", doctor, "--as", "hospital-b")
-    assert cli.fails("record", "get", summary, *treat)["code"] == "E032", "another purpose"
+    assert cli.fails("record", "get", summary, *treat)["number"] == "E032", "another purpose"
 
     (seen,) = cli.ok("emergency", "list", "--as", cli.patient)["emergencies"]
     assert (seen["id"], seen["reason"], seen["status"]) == (opened["emergency"], CANARY, "open")
@@ -300,7 +300,7 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     early = cli.fails(*review, "hospital-a-auditor")
     assert "emergency.not_ended" in early["cause"]
     cli.ok("emergency", "close", opened["emergency"], "--as", "hospital-b-doctor")
-    assert cli.fails("record", "get", summary, *read)["code"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["number"] == "E032"
     assert "sender.wrong_kind" in cli.fails(*review, "hospital-b-doctor")["cause"]
     assert "emergency.not_reviewer" in cli.fails(*review, "hospital-b-auditor")["cause"]
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-a")
@@ -365,7 +365,7 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     assert shown["document"]["title"] == "Anticoagulation at home"
     question = cli.file("question", CANARY)
     respond = ("careplan", "respond", plan, "--as", cli.patient)
-    assert cli.fails(*respond)["code"] == "E070"
+    assert cli.fails(*respond)["number"] == "E070"
     cli.ok(*respond, "--ask", "--note-file", question)
     theirs = cli.ok("careplan", "show", plan, "--as", "hospital-a")
     assert (theirs["answer"], theirs["versions"][0]["note"]) == ("ask", CANARY)
@@ -414,7 +414,7 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
     cli.ok(*propose, "--category", "ab" * 16, "--as", "hospital-a-doctor")
     for wallet in ("hospital-b", "hospital-a-doctor"):
         failure = cli.fails(*ask, wallet)
-        assert (failure["code"], "the category's ID" in failure["fix"]) == ("E070", True)
+        assert (failure["number"], "the category's ID" in failure["fix"]) == ("E070", True)
     give_key(cli)
     cli.ok(*ask, "hospital-a")
     consent = cli.permit("--category", "general")
@@ -428,12 +428,12 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
 def test_propose_rejects_other_resources_and_non_clinicians(cli: PatientCommands) -> None:
     propose = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
     failure = cli.fails("careplan", "propose", SAMPLES / "follow-up.json", *propose)
-    assert (failure["code"], failure["exit_code"]) == ("E018", 1)
+    assert (failure["number"], failure["exit_code"]) == ("E018", 1)
     by_service = cli.fails(
         *("careplan", "propose", SAMPLES / "care-plan.json"),
         *("--patient", cli.pseudonym, "--as", "hospital-a-administrator"),
     )
-    assert by_service["code"] == "E036"
+    assert by_service["number"] == "E036"
 
 
 def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> None:
@@ -463,7 +463,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
         "erasure", "status", asked["erasure"], "--as", cli.patient
     )
     both = ("--record", cli.record, "--category", "general", "--as", cli.patient)
-    assert cli.fails("erasure", "request", *both)["code"] == "E070"
+    assert cli.fails("erasure", "request", *both)["number"] == "E070"
 
 
 @pytest.mark.parametrize("scope", [(), ("--category", "general")])
@@ -529,7 +529,7 @@ def test_authors_reads_are_logged_and_subject_to_denial(cli: PatientCommands) ->
     (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
     assert (access["actor"], access["basis"]) == (doctor, "author")
     cli.ok("consent", "grant", doctor, "--deny", "--as", cli.patient)
-    assert cli.fails(*read)["code"] == "E032"
+    assert cli.fails(*read)["number"] == "E032"
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
 
@@ -601,7 +601,7 @@ def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> 
     own = ("access", "log", "--as", cli.patient)
     assert cli.ok(*own, "--until", "2001-01-01")["accesses"] == []
     for command in (("emergency", "list"), ("access", "log")):
-        assert cli.fails(*command, "--as", "hospital-b-doctor")["code"] == "E070"
+        assert cli.fails(*command, "--as", "hospital-b-doctor")["number"] == "E070"
 
 
 def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
@@ -627,11 +627,11 @@ def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
     # On the second appointment, the proxy is already enrolled.
     with cli.cosigning("aunt") as aunt:
         cli.ok("proxy", "appoint", *aunt, "--permission", "care", "--as", cli.patient)
-    assert cli.fails("consent", "revoke", consent, "--as", "aunt")["code"] == "E033"
+    assert cli.fails("consent", "revoke", consent, "--as", "aunt")["number"] == "E033"
     cli.ok("proxy", "revoke", made["proxy"], *about)
     (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert listed["status"] == "revoked"
-    assert cli.fails("record", "list", *about)["code"] == "E034"
+    assert cli.fails("record", "list", *about)["number"] == "E034"
 
 
 def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
@@ -652,7 +652,7 @@ def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
             *("principal", "enroll", cli.file("bad.json", text)),
             *("--as", "hospital-b-administrator"),
         )
-        assert failure["code"] == "E018"
+        assert failure["number"] == "E018"
 
 
 def test_administrator_enrolls_an_app_whose_wallet_cannot_sign_in(cli: PatientCommands) -> None:
@@ -666,7 +666,7 @@ def test_administrator_enrolls_an_app_whose_wallet_cannot_sign_in(cli: PatientCo
 
 def test_staff_write_only_through_their_own_gateway(cli: PatientCommands) -> None:
     put = ("record", "put", SAMPLES / "follow-up.json", "--patient", cli.pseudonym, "--as")
-    assert cli.fails(*put, "hospital-b")["code"] == "E036"
+    assert cli.fails(*put, "hospital-b")["number"] == "E036"
     (record,) = cli.ok(*put, "hospital-a-doctor")["records"]
     (version,) = cli.ok("record", "history", record["id"], "--as", cli.patient)["versions"]
     assert (version["signer"], version["actor"]) == (
@@ -734,7 +734,7 @@ def test_organization_wallet_forgets_a_patient(cli: PatientCommands) -> None:
     shown = cli.ok("wallet", "show", "hospital-a")
     assert (shown["patients"], shown["category_keys"]) == (0, [])
     own = cli.fails("wallet", "forget", cli.pseudonym, "--as", cli.patient)
-    assert own["code"] == "E070"
+    assert own["number"] == "E070"
 
 
 def test_commands_outside_a_test_network_need_no_genesis_file(
@@ -794,7 +794,7 @@ def test_bad_input_is_a_usage_error_and_changes_nothing(cli: PatientCommands) ->
     for arguments in BAD:
         failure = cli.fails(*arguments, "--as", cli.patient)
         expected = ("E016", 3) if "/nowhere/card.json" in arguments else ("E070", 2)
-        assert (failure["code"], failure["exit_code"]) == expected, arguments
+        assert (failure["number"], failure["exit_code"]) == expected, arguments
     notes = {"empty": b"", "large": b"x" * 20_000, "binary": b"\xff\xfe"}
     for name, raw in notes.items():
         (cli.path / name).write_bytes(raw)
@@ -802,9 +802,9 @@ def test_bad_input_is_a_usage_error_and_changes_nothing(cli: PatientCommands) ->
             *("emergency", "open", "--patient", cli.pseudonym, "--note-file", cli.path / name),
             *("--as", "hospital-b-doctor"),
         )
-        assert failure["code"] == "E070"
+        assert failure["number"] == "E070"
     for group in ("consent list", "access requests", "access log", "emergency list"):
-        assert cli.fails(*group.split(), "--as", "hospital-a")["code"] == "E070", (
+        assert cli.fails(*group.split(), "--as", "hospital-a")["number"] == "E070", (
             "no patient specified"
         )
     after = cli.command_node.store.tip()
@@ -830,7 +830,7 @@ def test_ledger_rejections_include_the_rule(cli: PatientCommands) -> None:
     assert "proxy.self_appointed" in itself["cause"]
     for arguments, code in REFUSED:
         failure = cli.fails(*arguments, "--as", cli.patient)
-        assert (failure["code"], failure["exit_code"]) == ("E033", 1)
+        assert (failure["number"], failure["exit_code"]) == ("E033", 1)
         assert code in failure["cause"]
         assert failure["why"] == REJECTIONS[code].rule
         assert failure["fix"] == REJECTIONS[code].fix

@@ -89,7 +89,7 @@ def test_member_without_the_key_never_sends_the_serial_number(
 
     monkeypatch.setattr(Transport, "call", watched)
     error = cli.fails("supply", *what, pack, "--as", "hospital-b")
-    assert (error["code"], error["exit_code"]) == ("E032", 5)
+    assert (error["number"], error["exit_code"]) == ("E032", 5)
     assert "product.key_not_shared" in error["cause"]
     assert f"medlock supply product share {HIDDEN}" in error["fix"]
     assert any(HIDDEN in path for path in asked)
@@ -129,7 +129,7 @@ def test_tag_from_the_chain_identifies_a_pack(cli: SupplyCommands) -> None:
     assert len(tag.rpartition("/")[2]) == 23
     assert cli.locate(tag)["custodian"] == "manufacturer"
     error = cli.fails("supply", "locate", tag[:-1], "--as", "regulator")
-    assert error["code"] == "E070"
+    assert error["number"] == "E070"
 
 
 def test_capture_needs_the_key_but_counts_do_not(cli: SupplyCommands) -> None:
@@ -138,7 +138,7 @@ def test_capture_needs_the_key_but_counts_do_not(cli: SupplyCommands) -> None:
     cli.capture("manufacturer", sent, more=("--visibility", "parties"))
     file = cli.document(events.receiving("hospital-b", [pack], AT_MS))
     error = cli.fails("supply", "capture", file, "--as", "hospital-b")
-    assert (error["code"], "product.key_not_shared" in error["cause"]) == ("E032", True)
+    assert (error["number"], "product.key_not_shared" in error["cause"]) == ("E032", True)
     assert error["fix"]
     given = cli.document(events.dispensing("hospital-b", [pack], AT_MS))
     assert cli.fails("supply", "capture", given, "--patient", "P", "--as", "hospital-b")["recorded"]

@@ -206,7 +206,7 @@ def test_rejects_an_empty_or_invalid_patient_list(
     error = cli.fails(
         "supply", "recall", "patients", "00" * 16, "--patients", file, "--as", "hospital-a"
     )
-    assert error["code"] == "E018"
+    assert error["number"] == "E018"
     assert cause in error["cause"]
 
 
@@ -220,5 +220,5 @@ def test_reports_unknown_recalls_and_unsuitable_wallets(cli: SupplyCommands) -> 
         error = cli.fails(
             "supply", "recall", "patients", recall, "--patients", file, "--as", member
         )
-        assert error["code"] == code, (recall, member)
+        assert error["number"] == code, (recall, member)
     assert json.dumps(error["fix"]).count("service") == 1

@@ -368,7 +368,7 @@ def test_dispensing_requires_a_patient_and_a_service_wallet(cli: SupplyCommands)
     error = cli.fails("supply", "capture", file, "--as", "hospital-a")
     assert "supply.no_tag" in error["cause"]
     error = cli.fails("supply", "capture", file, "--patient", "x", "--as", "hospital-a-doctor")
-    assert (error["code"], "--patient" in error["cause"]) == ("E070", True)
+    assert (error["number"], "--patient" in error["cause"]) == ("E070", True)
 
 
 def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) -> None:
@@ -640,7 +640,7 @@ def test_invalid_identifier_is_a_usage_error_with_a_fix(
     cli: SupplyCommands, arguments: tuple[str, ...], cause: str
 ) -> None:
     error = cli.fails("supply", *arguments, "--as", "hospital-a")
-    assert (error["code"], error["exit_code"]) == ("E070", 2)
+    assert (error["number"], error["exit_code"]) == ("E070", 2)
     assert cause in error["cause"]
 
 
@@ -654,7 +654,7 @@ def test_unknown_identifier_is_not_found(cli: SupplyCommands) -> None:
         ("recall", "show", "00" * 16),
     ):
         error = cli.fails("supply", *arguments, "--as", "hospital-a")
-        assert error["code"] == "E034"
+        assert error["number"] == "E034"
         if arguments[0] in {"locate", "trace"}:
             assert f"{arguments[1]} is not on the ledger" in error["cause"]
 

@@ -76,7 +76,7 @@ class Ward:
         try:
             warnings = await self.intake.accept(sender, data, parse(data))
         except Rejected as rejection:
-            return f"{rejection.acknowledgment} {rejection.problem.code}"
+            return f"{rejection.kind.acknowledgment} {rejection.problem.code}"
         return " ".join(("AA", *(each.code for each in warnings)))
 
     async def accept(self, *messages: bytes) -> None:

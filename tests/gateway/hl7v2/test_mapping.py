@@ -91,7 +91,7 @@ def test_every_sample_converts_keeps_its_values_and_changes_nothing_when_repeate
         if name.startswith("DFT"):
             with pytest.raises(Rejected) as caught:
                 store.send(data)
-            assert caught.value.acknowledgment == "AR"
+            assert caught.value.kind.acknowledgment == "AR"
             continue
         assert "Patient" in store.send(data)
         assert store.send(data) == []
@@ -505,7 +505,7 @@ def test_a_faulty_message_is_rejected(expected: str) -> None:
         with pytest.raises(Rejected) as caught:
             converted(data)
         code = caught.value.problem.code.removeprefix("hl7v2.")
-        assert f"{caught.value.acknowledgment} {code}" == expected
+        assert f"{caught.value.kind.acknowledgment} {code}" == expected
 
 
 def test_an_event_that_moves_records_cannot_be_ignored() -> None:

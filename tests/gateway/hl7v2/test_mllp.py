@@ -16,6 +16,7 @@ from unittest.mock import Mock
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
+from chain.errors import Kind
 from gateway.core import follower, retry
 from gateway.database import DatabaseProblem
 from gateway.hl7v2 import mllp
@@ -170,7 +171,7 @@ async def test_codes_follow_the_outcome_and_msh_15(port: Port) -> None:
         "ER": "AA CE CR",
         "SU": "CA AE AR",
     }.items():
-        results = ([problem], Rejected(problem), Rejected(problem, "AR"))
+        results = ([problem], Rejected(problem), Rejected(problem, Kind.UNSUPPORTED))
         for port.result, code in zip(results, codes.split(), strict=True):
             severity = "0^^HL70357|W" if code[1] == "A" else "207^^HL70357|E"
             assert await link.send(message(rest=f"P|2.5|||{mode}")) == [

@@ -171,15 +171,15 @@ def test_vault_key_is_encrypted_with_the_node_passphrase(tmp_path: Path) -> None
         assert again.current_key(ANNA) == key_of()
     with pytest.raises(OperatorError) as refused:
         open_vault(tmp_path, b"another one", OURS, rng)
-    assert refused.value.code == "E009"
+    assert refused.value.number == "E009"
     assert VAULT_KEY in str(refused.value)
     (keys / VAULT_KEY).chmod(0o644)
     with pytest.raises(OperatorError) as readable:
         open_vault(tmp_path, passphrase, OURS, rng)
-    assert readable.value.code == "E010"
+    assert readable.value.number == "E010"
     (keys / VAULT_KEY).unlink()
     with pytest.raises(OperatorError) as missing:
         open_vault(tmp_path, passphrase, OURS, rng)
-    assert missing.value.code == "E009"
+    assert missing.value.number == "E009"
     assert not (keys / VAULT_KEY).exists()
     assert open_vault_key(keys, passphrase, rng, create=True) != key

@@ -65,7 +65,7 @@ async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
     put = ("put", fhir / "Buster_Hoeger.json", "--as", "hospital-a", "--json")
     output = faulty_network.run("record", *put, "--timeout", 2, exit_code=6)
     error = json.loads(output.err.splitlines()[-1])["error"]
-    assert error["code"] == "E040"
+    assert error["number"] == "E040"
     faulty_network.testnet("heal")
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     done = faulty_network.run("record", *put).document

@@ -44,12 +44,12 @@ def test_up_again_leaves_a_running_network_alone(network: Testnet) -> None:
     }
     for options in (("-n", "5"), ("--set", "workers=3")):
         rejected = medlock("testnet", "up", *options, "--json", "--dir", network.path, exit_code=2)
-        assert error_of(rejected.err)["code"] == "E062"
+        assert error_of(rejected.err)["number"] == "E062"
 
 
 def test_inspect_rejects_the_store_of_a_running_node(network: Testnet) -> None:
     output = medlock("inspect", "--dir", network.path / "hospital-a", "--json", exit_code=3)
-    assert error_of(output.err)["code"] == "E014"
+    assert error_of(output.err)["number"] == "E014"
 
 
 def test_a_record_is_readable_only_by_its_patient(network: Testnet) -> None:
@@ -62,7 +62,7 @@ def test_a_record_is_readable_only_by_its_patient(network: Testnet) -> None:
     )
     assert b'"value":7.10' in read.out
     denied = network.run("record", "get", record, "--as", "hospital-b", "--json", exit_code=5)
-    assert error_of(denied.err)["code"] == "E032"
+    assert error_of(denied.err)["number"] == "E032"
 
     listed = network.run(
         "record", "list", "--patient", patient, "--as", "hospital-b", "--json"
@@ -71,7 +71,7 @@ def test_a_record_is_readable_only_by_its_patient(network: Testnet) -> None:
     history = network.run("record", "history", record, "--as", "hospital-b", "--json")
     assert [each["transaction"] for each in history.document["versions"]] == [put["transaction"]]
     unknown = network.run("record", "get", "00" * 32, "--as", "hospital-a", "--json", exit_code=1)
-    assert error_of(unknown.err)["code"] == "E034"
+    assert error_of(unknown.err)["number"] == "E034"
 
     again = network.run("record", "put", SAMPLE, "--as", "hospital-a", "--json").document
     assert {each["patient"] for each in again["records"]} == {patient}
@@ -89,7 +89,7 @@ def test_an_exported_chain_verifies_and_any_corruption_is_detected(
     for place in (0, 40, len(intact) // 2, len(intact) - 1):
         chain.write_bytes(intact[:place] + bytes([intact[place] ^ 1]) + intact[place + 1 :])
         output = medlock(*check, exit_code=7)
-        assert error_of(output.err)["code"] == "E050"
+        assert error_of(output.err)["number"] == "E050"
     chain.write_bytes(intact[:-10])
     medlock(*check, exit_code=7)
     chain.write_bytes(intact)
@@ -106,7 +106,7 @@ def test_a_node_can_be_killed_paused_and_restarted(faulty_network: Testnet) -> N
         "wholesaler": "stopped",
     }
     rejected = faulty_network.testnet("kill", "wholesaler", "--json", exit_code=4)
-    assert error_of(rejected.err)["code"] == "E021"
+    assert error_of(rejected.err)["number"] == "E021"
     faulty_network.testnet("resume", "hospital-b")
     faulty_network.testnet("restart", "wholesaler")
     assert {node["state"] for node in faulty_network.nodes().values()} == {"running"}

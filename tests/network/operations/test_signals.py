@@ -147,7 +147,7 @@ def test_a_reload_applies_log_settings_and_reports_those_that_need_a_restart(
         rejected = medlock("node", "reload", "--dir", directory.path, exit_code=3).err
         assert "log.levle" in rejected
         *_, last = (each for each in log(directory).splitlines() if "E003" in each)
-        assert json.loads(last)["code"] == "E003", "a failed reload must keep the log format"
+        assert json.loads(last)["number"] == "E003", "a failed reload must keep the log format"
         assert directory.running() == process
 
 

@@ -159,7 +159,7 @@ def size_cases(forge: Forger) -> list[Case]:
         Case(
             "too many actions",
             forge.bare(*[retraction] * (NEW_NETWORK.actions_max + 1)),
-            400,
+            413,
             "transaction.too_many_actions",
             "actions",
         ),

@@ -354,7 +354,7 @@ class Solo:
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
         if not self.is_ready:
-            raise NotReady("the test says so")
+            raise NotReady(cause="the test says so")
         validator = self.consortium.validator
         word = Readiness(self.me, validator.public, self.status()["height"], 1, 1)
         return (sign_readiness(word, validator, self.genesis.hash),)

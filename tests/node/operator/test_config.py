@@ -107,7 +107,7 @@ def test_example_file_matches_the_defaults() -> None:
 def test_directory_without_config_is_not_a_node_directory(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match=r"node\.toml is missing") as caught:
         load(tmp_path, {}, {})
-    assert caught.value.code == "E001"
+    assert caught.value.number == "E001"
 
 
 @pytest.mark.parametrize(
@@ -123,14 +123,14 @@ def test_unknown_key_is_rejected_with_a_suggestion(
     tmp_path: Path, text: str, suggested: str | None
 ) -> None:
     error = refused(tmp_path, text)
-    assert error.code == "E003"
+    assert error.number == "E003"
     if suggested:
         assert error.fix == f"did you mean {suggested}?"
 
 
 def test_unknown_variable_is_rejected_with_a_suggestion(tmp_path: Path) -> None:
     error = refused(tmp_path, "", {"MEDLOCK_LOG_LEVL": "info"})
-    assert (error.code, error.fix) == ("E003", "did you mean MEDLOCK_LOG_LEVEL?")
+    assert (error.number, error.fix) == ("E003", "did you mean MEDLOCK_LOG_LEVEL?")
 
 
 def test_unrelated_variables_are_ignored(tmp_path: Path) -> None:
@@ -176,7 +176,7 @@ def test_unrelated_variables_are_ignored(tmp_path: Path) -> None:
     ],
 )
 def test_rejects_wrong_types_and_ranges(tmp_path: Path, text: str) -> None:
-    assert refused(tmp_path, text).code == "E004"
+    assert refused(tmp_path, text).number == "E004"
 
 
 @pytest.mark.parametrize("raw", [b"[api", b"\xff\xfe", b"a = 1\na = 2"])
@@ -184,30 +184,30 @@ def test_rejects_invalid_toml(tmp_path: Path, raw: bytes) -> None:
     (tmp_path / "node.toml").write_bytes(raw)
     with pytest.raises(OperatorError) as caught:
         load(tmp_path, {}, {})
-    assert caught.value.code == "E002"
+    assert caught.value.number == "E002"
 
 
 @pytest.mark.parametrize("switch", ["clock_offset_ms = 11000", "[p2p]\nlatency_ms = 20"])
 def test_development_settings_require_a_development_node(tmp_path: Path, switch: str) -> None:
-    assert refused(tmp_path, switch).code == "E005"
+    assert refused(tmp_path, switch).number == "E005"
     config = load(write(tmp_path, f"development = true\n{switch}"), {}, {}).config
     assert config.clock_offset_ms == 11_000 or config.p2p_latency_ms == 20
 
 
 @pytest.mark.guarantee("P52")
 def test_patient_wallets_require_a_development_node(tmp_path: Path) -> None:
-    assert refused(tmp_path, '[gateway]\npatient_wallets = "wallets"').code == "E005"
+    assert refused(tmp_path, '[gateway]\npatient_wallets = "wallets"').number == "E005"
 
 
 def test_development_setting_in_the_environment_is_rejected(tmp_path: Path) -> None:
     error = refused(tmp_path, "", {"MEDLOCK_CLOCK_OFFSET_MS": "5"})
-    assert error.code == "E005"
+    assert error.number == "E005"
     assert "MEDLOCK_CLOCK_OFFSET_MS" in error.cause
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:7070", "[::]:7070", "10.0.0.4:80", "example.org:1"])
 def test_api_outside_loopback_requires_tls(tmp_path: Path, address: str) -> None:
-    assert refused(tmp_path, f'[api]\nlisten = "{address}"').code == "E012"
+    assert refused(tmp_path, f'[api]\nlisten = "{address}"').number == "E012"
     secured = f'[api]\nlisten = "{address}"\ntls_certificate = "a.pem"\ntls_key = "a.key"'
     config = load(write(tmp_path, secured), {}, {}).config
     assert config.api_tls_certificate == tmp_path / "a.pem"

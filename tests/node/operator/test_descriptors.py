@@ -43,5 +43,5 @@ def test_high_limit_gives_the_default_connection_limits() -> None:
 def test_rejects_a_limit_that_is_too_low(limit: int, peers: int) -> None:
     with pytest.raises(OperatorError) as caught:
         allocate_descriptors(limit, peers)
-    assert caught.value.code == "E024"
+    assert caught.value.number == "E024"
     assert str(limit) in caught.value.cause

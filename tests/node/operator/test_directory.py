@@ -42,8 +42,8 @@ def made(tmp_path: Path) -> tuple[Directory, Organization]:
     return directory, one
 
 
-def code_of(error: pytest.ExceptionInfo[OperatorError]) -> str:
-    return error.value.code
+def number_of(error: pytest.ExceptionInfo[OperatorError]) -> str:
+    return error.value.number
 
 
 HOLD = """
@@ -72,7 +72,7 @@ def test_lock_error_names_the_owning_process(tmp_path: Path) -> None:
         assert (running.pid, running.api) == (holder.pid, "http://127.0.0.1:1")
         with pytest.raises(OperatorError, match=f"process {holder.pid}") as caught:
             directory.lock("http://127.0.0.1:2").__enter__()
-        assert code_of(caught) == "E014"
+        assert number_of(caught) == "E014"
         holder.kill()
         holder.wait()
     assert directory.running() is None
@@ -85,7 +85,7 @@ def test_create_rejects_a_nonempty_directory(tmp_path: Path) -> None:
     (tmp_path / "something").touch()
     with pytest.raises(OperatorError) as caught:
         Directory(tmp_path).create()
-    assert code_of(caught) == "E008"
+    assert number_of(caught) == "E008"
 
 
 def test_saved_keys_load_unchanged(tmp_path: Path) -> None:
@@ -111,7 +111,7 @@ def test_rejects_a_key_file_that_others_can_read(tmp_path: Path, name: str) -> N
     (directory.keys_path / name).chmod(0o640)
     with pytest.raises(OperatorError) as caught:
         directory.load_keys(NodeConfig())
-    assert code_of(caught) == "E010"
+    assert number_of(caught) == "E010"
 
 
 @pytest.mark.guarantee("P2", "C5")
@@ -122,7 +122,7 @@ def test_keys_require_their_passphrase(tmp_path: Path) -> None:
     assert not (directory.keys_path / PASSPHRASE).exists()
     with pytest.raises(OperatorError) as missing:
         directory.load_keys(NodeConfig())
-    assert code_of(missing) == "E009"
+    assert number_of(missing) == "E009"
     for text, opens in ((b"wrong\n", False), (b"right\n", True)):
         file = tmp_path / "passphrase"
         file.write_bytes(text)
@@ -135,7 +135,7 @@ def test_keys_require_their_passphrase(tmp_path: Path) -> None:
         for load in (load_node_keys, load_service_wallet):
             with pytest.raises(OperatorError) as caught:
                 load(directory.keys_path, passphrase)
-            assert code_of(caught) == "E009"
+            assert number_of(caught) == "E009"
 
 
 def test_missing_wallet_error_suggests_the_as_option(tmp_path: Path) -> None:
@@ -143,7 +143,7 @@ def test_missing_wallet_error_suggests_the_as_option(tmp_path: Path) -> None:
     (directory.keys_path / SERVICE_WALLET).unlink()
     with pytest.raises(OperatorError) as caught:
         directory.load_wallet(NodeConfig())
-    assert code_of(caught) == "E009"
+    assert number_of(caught) == "E009"
     assert "--as" in caught.value.fix
 
 
@@ -155,7 +155,7 @@ def test_rejects_modified_or_foreign_key_files(tmp_path: Path) -> None:
         path.write_bytes(changed)
         with pytest.raises(OperatorError) as caught:
             directory.load_keys(NodeConfig())
-        assert code_of(caught) == "E009"
+        assert number_of(caught) == "E009"
 
 
 def test_repr_hides_secrets(tmp_path: Path) -> None:
@@ -176,7 +176,7 @@ def test_member_without_a_node_has_no_node_keys(tmp_path: Path) -> None:
     assert one.card(()).node is None
     with pytest.raises(OperatorError, match="this directory cannot run a node") as caught:
         directory.load_keys(NodeConfig())
-    assert code_of(caught) == "E001"
+    assert number_of(caught) == "E001"
 
 
 def genesis_of(*organizations: Organization) -> Genesis:
@@ -208,7 +208,7 @@ def test_rejects_invalid_genesis_settings(
 ) -> None:
     with pytest.raises(OperatorError) as caught:
         make_genesis([organization().card(("h:1",))], chain_id, proposer, parameters, 1)
-    assert code_of(caught) == "E013"
+    assert number_of(caught) == "E013"
 
 
 def test_genesis_rejects_duplicate_cards_or_no_nodes() -> None:
@@ -216,14 +216,14 @@ def test_genesis_rejects_duplicate_cards_or_no_nodes() -> None:
     for cards in ([one, one], [organization("c", with_node=False)]):
         with pytest.raises(OperatorError) as caught:
             genesis_of(*cards)
-        assert code_of(caught) == "E013"
+        assert number_of(caught) == "E013"
 
 
 def test_rejects_malformed_genesis_files_and_cards(tmp_path: Path) -> None:
     path = tmp_path / "genesis.json"
     with pytest.raises(OperatorError) as missing:
         read_genesis(path)
-    assert code_of(missing) == "E006"
+    assert number_of(missing) == "E006"
     assert "from a member" in missing.value.fix
     assert "genesis create" not in missing.value.fix, "that would found another network"
     save_genesis(path, genesis_of(organization()))
@@ -232,14 +232,14 @@ def test_rejects_malformed_genesis_files_and_cards(tmp_path: Path) -> None:
         path.write_text(broken, "utf-8")
         with pytest.raises(OperatorError) as caught:
             read_genesis(path)
-        assert code_of(caught) == "E006"
+        assert number_of(caught) == "E006"
     card = tmp_path / "card.json"
     save_card(card, organization().card(("h:1",)))
     assert read_card(card).id == "hospital-a"
     card.write_text(card.read_text("utf-8").replace('"hospital"', '"hotel"'), "utf-8")
     with pytest.raises(OperatorError, match="role") as caught:
         read_card(card)
-    assert code_of(caught) == "E013"
+    assert number_of(caught) == "E013"
 
 
 def test_malformed_card_raises_an_operator_error(tmp_path: Path) -> None:

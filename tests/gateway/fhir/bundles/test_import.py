@@ -232,7 +232,7 @@ async def test_bad_lines_and_files_are_listed_and_disclose_nothing(importer: Imp
         b'"value":1.70100e2' in (await importer.harness.a.get("/Observation", who="service")).body
     )
     again = await importer.run()
-    assert (again.error["code"], "SECRET" in again.err) == ("E150", False)
+    assert (again.error["number"], "SECRET" in again.err) == ("E150", False)
 
 
 @pytest.mark.slow
@@ -384,7 +384,7 @@ async def test_import_continues_after_a_full_disk_and_a_lost_quorum(
     await importer.harness.settled()  # The hook must not reach a starting gateway's connections.
     with monkeypatch.context() as patch:
         patch.setattr(apsw, "connection_hooks", [lambda it: it.pragma("max_page_count", 2)])
-        assert (await importer.run()).error["code"] == "E151"
+        assert (await importer.run()).error["number"] == "E151"
     solo, commits = importer.harness.a.solo, []
     committed = solo.committed
 

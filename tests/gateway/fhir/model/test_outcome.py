@@ -2,7 +2,7 @@
 
 import pytest
 
-from chain.errors import InvalidMessage, Rejected
+from chain.errors import InvalidMessage, Kind, Rejected
 from client.fhir_json import canonical, parse
 from gateway.fhir.outcome import (
     ISSUES_MAX,
@@ -82,7 +82,7 @@ def test_denial_includes_the_reason() -> None:
     for why in WHY:
         found = from_denial(Decision(False, None, None, why, ()), "Patient")
         assert found.status == (410 if why == "scope.erased" else 403)
-        assert why in found.reason
+        assert why in found.code
 
 
 def test_suspended_reader_is_not_told_to_ask_the_patient() -> None:
@@ -107,7 +107,7 @@ def test_number_of_issues_is_bounded() -> None:
 
 
 def test_unknown_statuses_have_an_issue_type() -> None:
-    assert [issue_type(each) for each in (418, 500, 503)] == [
+    assert [issue_type(Kind.of(each)) for each in (418, 500, 503)] == [
         "processing",
         "exception",
         "transient",

@@ -289,7 +289,7 @@ def test_rejects_bytes_that_are_not_a_patient(raw: bytes, reason: str) -> None:
     with pytest.raises(FhirProblem) as rejected_elements:
         parse_resource(raw, "Patient")
     assert rejected_elements.value.status == 400
-    assert rejected_elements.value.reason == reason
+    assert rejected_elements.value.code == reason
 
 
 def test_oversized_document_is_413() -> None:

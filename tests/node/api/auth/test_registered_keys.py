@@ -358,7 +358,7 @@ NAME = f"{'ab' * 16}.jwks.json"
 def startup_error(folder: Path) -> OperatorError:
     with pytest.raises(OperatorError) as raised:
         RegisteredKeys(folder).check()
-    assert raised.value.code == "E025"
+    assert raised.value.number == "E025"
     return raised.value
 
 
