@@ -9,6 +9,8 @@ from chain.genesis import MEMBERS_MAX
 
 OWNER_BYTES: Final = 16
 RANDOM_BYTES: Final = 16
+SUFFIX_BYTES: Final = 12
+"""The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
 """The prefix of the category ids used to encrypt EPCIS event documents."""

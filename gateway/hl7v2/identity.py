@@ -77,7 +77,7 @@ def _holders(gateway: Gateway, state: DecodedState, number: PatientNumber) -> li
     """Returns the patients who have `number` or, if there are none, those who had it."""
     current, former = [], []
     for record in _own_records(gateway, state, ("Patient", *number), (b"",)):
-        if (entry := gateway.vault.entry(record)) is None:
+        if (entry := gateway.persons.entry(record)) is None:
             continue
         if format_number(*number) in entry.person.numbers:
             current.append(record)
@@ -92,7 +92,7 @@ def _holders(gateway: Gateway, state: DecodedState, number: PatientNumber) -> li
 def _patient_in_use(gateway: Gateway, state: DecodedState, record: bytes) -> bytes:
     patient = survivor(state, owner_of(record))
     entries = filter(
-        None, (gateway.vault.entry(it) for it, _ in gateway.vault.patients_of(patient))
+        None, (gateway.persons.entry(it) for it, _ in gateway.persons.patients_of(patient))
     )
     usual = [each.record for each in entries if each.category != emergency_summary(patient)]
     return record if record in usual or not usual else usual[0]

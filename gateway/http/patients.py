@@ -235,7 +235,7 @@ def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
     """Returns the IDs of this organization's Patient records for the pseudonyms `*patients`, or
     None if the caller may not read one of those records. Blocking."""
     gateway = gateway_of(call)
-    records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
+    records = [record for each in patients for record, _ in gateway.persons.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
         decisions = map(rules.decision, records)
         return records if all(each is None or each.permit for each in decisions) else None

@@ -8,10 +8,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from gateway.database import Rows, Schema
-from gateway.index.search.tables import SUFFIX_BYTES
 from ledger.access import patient_queries
 from ledger.access.decision import target_of
-from ledger.ids import owner_of
+from ledger.ids import SUFFIX_BYTES, owner_of
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.care import ERASED_RECORD
 from ledger.state import DecodedState

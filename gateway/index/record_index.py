@@ -45,6 +45,7 @@ from gateway.index.search.search import SEARCH_S_MAX
 from gateway.index.visibility import Visibility
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
+from gateway.patients.persons import Persons
 from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
@@ -125,6 +126,7 @@ class RecordIndex:
         self._keyring = keyring
         self._contents = Contents(chain.attachments, chain.network.chain_id)
         self._database = vault.database
+        self.persons = Persons(self._database, chain.owner)
         self._index = Index(self._database, chain.owner)
         self._database.declare(erased_names.SCHEMA)
         self._is_prepared = False
@@ -334,7 +336,7 @@ class RecordIndex:
     def _store_person(self, item: IndexItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
         if person is not None or item.version > 1:
-            self._vault.store_person(
+            self.persons.store(
                 item.record, item.version, item.category, item.author, person, item.updated_ms
             )
 
@@ -360,7 +362,7 @@ class RecordIndex:
             for record in records:
                 entry, known = queries.record(state, record), indexed.pop(record, None)
                 if entry is not None and entry.retracted:
-                    self._vault.forget(owner_of(record), None, record)
+                    self.persons.forget(owner_of(record), None, record)
                 if entry is None or known is None or entry.version <= known.version:
                     continue
                 self._index.withdraw(rows, known)
@@ -370,8 +372,8 @@ class RecordIndex:
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes the index and vault rows of `record`. If that is None, deletes those of
-        `category` or, if that is None too, all rows of `owner`."""
+        """Deletes the index rows and demographics of `record`. If that is None, deletes those of
+        `category` or, if that is None too, of `owner`, together with the keys in the vault."""
         with self._writing() as rows:
             with self._chain.snapshot() as state:
                 keys = state.scan(RECORD.prefix + (record or owner))
@@ -380,8 +382,9 @@ class RecordIndex:
                 self._index.remove(rows, [record])
             else:
                 self._index.remove_owner(rows, owner, category)
+                self._vault.forget(owner, category)
             self.visibility.forget(rows, owner, category, record)
-            self._vault.forget(owner, category, record)
+            self.persons.forget(owner, category, record)
         self.inventory.forget(owner)
 
     def _note_erased(self, state: DecodedState, records: Iterable[bytes]) -> None:

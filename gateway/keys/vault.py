@@ -1,30 +1,25 @@
-"""The vault, which stores category keys and the identities of the hospital's patients.
+"""The vault, which stores category keys.
 
 Rows are encrypted before they reach the database and are looked up by keyed hashes. All of this
 data can be recovered from the chain.
 """
 
-from collections.abc import Iterator
-from itertools import groupby
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from chain.codec import Codec
-from chain.types import CategoryId, RecordId
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
-from client.redacted import Redacted
 from client.wallets.encrypted_file import limits_of, lock, unlock
 from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.database.keys import SECRET_BYTES
-from gateway.fhir.demographics import Demographics, changes
-from gateway.records.local_log import SALVAGE_FILE
-from ledger.ids import EVENT_CATEGORY, derived_categories, owner_of
-from ledger.schema.fields import Version
+from ledger.ids import EVENT_CATEGORY, derived_categories
+from node.operator.directory import SALVAGE_FILE
 from node.operator.errors import InsecurePermissions, KeysUnavailable, ObsoleteStoreFormat
 from node.operator.keys import SERVICE_WALLET
 
@@ -38,21 +33,8 @@ SCHEMA: Final = Schema(
             owner {bytes} NOT NULL, category {bytes} NOT NULL, general bigint NOT NULL,
             sealed {bytes} NOT NULL)""",
         "CREATE INDEX category_key_owner ON category_key (owner, category)",
-        """CREATE TABLE person (tag {bytes} PRIMARY KEY, owner {bytes} NOT NULL,
-            category {bytes} NOT NULL, sealed {bytes} NOT NULL)""",
-        "CREATE INDEX person_owner ON person (owner)",
-        """CREATE TABLE person_term (kind bigint, term {bytes}, tag {bytes},
-            PRIMARY KEY (kind, term, tag)) {clustered}""",
-        "CREATE INDEX person_term_tag ON person_term (tag)",
     ),
 )
-_NUMBER: Final = 0
-_SIMILARITY: Final = 1
-_CORRECTED: Final = 2
-_RETIRED: Final = 3
-CORRECTIONS_MAX: Final = 1_024
-"""The maximum number of changes of personal details remembered per Patient record. The oldest are
-dropped."""
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
 """The vault key's size in bytes. Half is for database encryption, and half for deriving IDs."""
@@ -63,34 +45,11 @@ _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
 
-class Correction(Redacted, frozen=True):
-    """An update of a Patient record, written at `time_ms`, that changed or removed personal details
-    such as the birth date. `elements` names those details."""
-
-    record: RecordId
-    version: Version
-    time_ms: int
-    elements: tuple[str, ...]
-
-
-class PatientEntry(Redacted, frozen=True):
-    """A Patient record as the vault stores it: the `person`'s demographics and their past
-    `corrections`. `is_ours` is true if this organization wrote the record."""
-
-    record: RecordId
-    version: Version
-    category: CategoryId
-    is_ours: bool
-    person: Demographics
-    corrections: tuple[Correction, ...]
-
-
 _KEY: Final = Codec[CategoryKey](CategoryKey, name="vault_key", bytes_max=1_024)
-_ENTRY: Final = Codec[PatientEntry](PatientEntry, name="vault_patient", bytes_max=16 << 20)
 
 
 class Vault(Cursors):
-    """Encrypted storage for keys and patient identities. Methods are thread-safe and blocking, and
+    """Encrypted storage for category keys. Methods are thread-safe and blocking, and
     can raise `DatabaseProblem`. A change is durable when the method returns or, if the caller has
     opened a database transaction, when that commits."""
 
@@ -101,22 +60,20 @@ class Vault(Cursors):
         self._keys = database.keys
         self._author = author
 
-    # Category keys.
-
     def category_key(self, name: CategoryName) -> CategoryKey | None:
         found = self._category_keys("tag = ?", self._key_tag(name))
         return next((key for key in found if key.name == name), None)
 
-    def current_key(self, owner: bytes) -> CategoryKey | None:
+    def current_key(
+        self, owner: bytes, candidates: Callable[[bytes], set[bytes]]
+    ) -> CategoryKey | None:
         """Returns this organization's newest key for the general category of `owner`, or None. If
         the vault was rebuilt and no longer knows which category is the general one, it uses the
-        category of this organization's Patient records for `owner`."""
+        only one in `candidates(owner)` that can be."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
-                each.category
-                for each in self._own_entries(owner)
-                if _can_be_general(owner, each.category)
+                each for each in candidates(owner) if _can_be_general(owner, each)
             }
             if len(categories) != 1:
                 return None
@@ -167,151 +124,14 @@ class Vault(Cursors):
     def _key_tag(self, name: CategoryName) -> bytes:
         return self._tag(name.owner, name.category, name.author, str(name.epoch))
 
-    # Patients.
-
-    def store_person(
-        self,
-        record: bytes,
-        version: int,
-        category: bytes,
-        author: bytes,
-        person: Demographics | None,
-        time_ms: int = 0,
-    ) -> None:
-        """Stores the demographics in a version of `record`, unless a later version is stored.
-        `person` is None if that version is not a Patient. `time_ms` is when it was written."""
-        if person is None and version == 1:
-            return
-        owner, tag = owner_of(record), self._tag(record)
+    def forget(self, owner: bytes, category: bytes | None = None) -> None:
+        """Deletes the keys of `category`, or all keys of `owner` if that is None. Idempotent.
+        Deleted rows stay on the disk until the caller purges the database."""
+        sql, tags = "DELETE FROM category_key WHERE owner = ?", [self._tag(owner)]
+        if category is not None:
+            sql, tags = f"{sql} AND category = ?", [*tags, self._tag(owner, category)]
         with self.database.writing() as rows:
-            if (known := self.entry(record)) is not None:
-                if known.version > version:
-                    return
-                self.forget(owner, record=record)
-            if person is None:
-                return
-            corrections = () if known is None else known.corrections
-            if known is not None and (changed := changes(known.person, person)):
-                latest = Correction(record, version, time_ms, changed)
-                corrections = (*corrections, latest)[-CORRECTIONS_MAX:]
-            is_ours = author == self._author
-            entry = PatientEntry(record, version, category, is_ours, person, corrections)
-            sealed = self._keys.seal(_ENTRY.encode(entry), "person", tag)
-            row = (tag, self._tag(owner), self._tag(owner, category), sealed)
-            rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
-            if entry.is_ours:
-                terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
-                terms |= {(_RETIRED, self._term(each), tag) for each in person.former}
-                terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
-                if corrections:
-                    terms.add((_CORRECTED, self._term(""), tag))
-                rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
-
-    def entry(self, record: bytes) -> PatientEntry | None:
-        """Returns the stored demographics of a Patient record by any author, or None."""
-        found = self._entries("SELECT tag, sealed FROM person WHERE tag = ?", self._tag(record))
-        return next((each for each in found if each.record == record), None)
-
-    def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
-        """Returns the ID and demographics of each Patient record that this organization wrote for
-        `owner`."""
-        return tuple((each.record, each.person) for each in self._own_entries(owner))
-
-    def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
-        """Returns (record ID, demographics) for each of this organization's Patient records that
-        has the identifier `number`."""
-        found = self._with_term(_NUMBER, number)
-        # Recheck the decrypted entry, because the database server could alter the other columns.
-        return tuple(
-            (each.record, each.person)
-            for each in found
-            if each.is_ours and number in each.person.numbers
-        )
-
-    def patients_who_had(self, number: str) -> list[PatientEntry]:
-        """Returns this organization's Patient records that list `number` as a former patient
-        number."""
-        found = self._with_term(_RETIRED, number)
-        return [each for each in found if each.is_ours and number in each.person.former]
-
-    def patients_like(self, person: Demographics) -> set[bytes]:
-        """Returns the pseudonyms of this organization's patients who have the same family name and
-        birth date as `person`."""
-        found = (self._with_term(_SIMILARITY, each) for each in person.similarity_keys())
-        return {owner_of(each.record) for entries in found for each in entries}
-
-    def corrections(self, owner: bytes | None) -> list[Correction]:
-        """Returns the changes of personal details in this organization's Patient records for
-        `owner`, or for all patients if `owner` is None."""
-        found = self._with_term(_CORRECTED, "") if owner is None else self._own_entries(owner)
-        return [correction for each in found for correction in each.corrections]
-
-    def _with_term(self, kind: int, text: str) -> list[PatientEntry]:
-        sql = "SELECT tag, sealed FROM person_term JOIN person USING (tag) WHERE kind=? AND term=?"
-        return self._entries(sql, kind, self._term(text))
-
-    def shared_numbers(self) -> tuple[str, ...]:
-        """Returns the identifiers that appear in more than one of this organization's Patient
-        records."""
-        return tuple(
-            number
-            for term, entries in self._shared_terms(_NUMBER)
-            for number in entries[0].person.numbers
-            if self._term(number) == term
-        )
-
-    def similar_patients(self) -> tuple[list[PatientEntry], ...]:
-        """Returns groups of this organization's Patient records with the same family name and birth
-        date."""
-        return tuple(group for _, group in self._shared_terms(_SIMILARITY))
-
-    def _shared_terms(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
-        with self.database.reading() as rows:
-            found = rows.all(
-                "SELECT t.term, p.tag, p.sealed FROM "
-                "(SELECT term FROM person_term WHERE kind = ? GROUP BY term HAVING count(*) > 1) s "
-                "CROSS JOIN person_term t CROSS JOIN person p "
-                "WHERE t.kind = ? AND t.term = s.term AND p.tag = t.tag ORDER BY t.term",
-                (kind, kind),
-            )
-        for term, group in groupby(found, key=lambda row: row[0]):
-            yield term, [self._decrypt(tag, sealed) for _, tag, sealed in group]
-
-    def _own_entries(self, owner: bytes) -> list[PatientEntry]:
-        found = self._entries("SELECT tag, sealed FROM person WHERE owner = ?", self._tag(owner))
-        return [each for each in found if each.is_ours and owner_of(each.record) == owner]
-
-    def _entries(self, sql: str, *arguments: bytes | int) -> list[PatientEntry]:
-        with self.database.reading() as rows:
-            found = [self._decrypt(*row) for row in rows.all(sql, arguments)]
-        return sorted(found, key=lambda each: each.record)
-
-    def _decrypt(self, tag: bytes, sealed: bytes) -> PatientEntry:
-        return _ENTRY.decode(self._keys.open(sealed, "person", tag))
-
-    def _term(self, text: str) -> bytes:
-        return self._keys.tag("person", text)
-
-    # Erasure and key derivation.
-
-    def forget(
-        self, owner: bytes, category: bytes | None = None, record: bytes | None = None
-    ) -> None:
-        """Deletes the vault's rows for `record`, for `category`, or for all of `owner` if neither
-        is given. Idempotent. Deleted rows stay on the disk until the caller purges the database."""
-        assert category is None or record is None, "pass a category or a record, not both"
-        scope, tags = "owner = ?", [self._tag(owner)]
-        if record is not None:
-            scope, tags = "tag = ?", [self._tag(record)]
-        elif category is not None:
-            scope, tags = "owner = ? AND category = ?", [*tags, self._tag(owner, category)]
-        with self.database.writing() as rows:
-            for statement in (
-                "DELETE FROM person_term WHERE tag IN (SELECT tag FROM person WHERE {})",
-                "DELETE FROM person WHERE {}",
-                "DELETE FROM category_key WHERE {}",
-            ):
-                rows.run(statement.format(scope), tags)
+            rows.run(sql, tags)
 
     def derive(self, purpose: bytes) -> bytes:
         """Derives a 32-byte subkey for `purpose` (at most 12 bytes). Does not block."""

@@ -22,7 +22,7 @@ from gateway.fhir.demographics import (
     losses,
     says_less,
 )
-from gateway.keys.vault import Correction, PatientEntry, Vault
+from gateway.patients.persons import Correction, PatientEntry, Persons
 from ledger.identity.persons import are_separated, join_of, same_person, survivor
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
@@ -58,7 +58,7 @@ class KnownPatients:
     def __init__(
         self,
         chain: Chain,
-        vault: Vault,
+        persons: Persons,
         systems: Iterable[str],
         moved_height: Callable[[], int],
     ) -> None:
@@ -66,7 +66,7 @@ class KnownPatients:
         `moved_height()` returns the block height up to which it has finished doing so."""
         self._moved_height = moved_height
         self._chain = chain
-        self._vault = vault
+        self._persons = persons
         self._systems = frozenset(systems)
         self._claims = Claims()
 
@@ -133,7 +133,7 @@ class KnownPatients:
         found = {
             record
             for number in self.numbers(person)
-            for record, other in self._vault.patients_with_number(number)
+            for record, other in self._persons.patients_with_number(number)
             if owner_of(record) in owners and not contradictions(person, other)
         } or {each for each in self._retired(state, person) if owner_of(each) in owners}
         return sorted(found, key=lambda each: (owner_of(each) != patient, each))
@@ -209,7 +209,7 @@ class KnownPatients:
                 raise AnotherPerson(("identifier",))
         if not changed:
             return
-        alike = {survivor(state, each) for each in self._vault.patients_like(person)} - {own}
+        alike = {survivor(state, each) for each in self._persons.patients_like(person)} - {own}
         others = [self._details(state, each) for each in alike]
         keys = set(person.similarity_keys())
         others += [[each] for each in more if keys.intersection(each.similarity_keys())]
@@ -221,7 +221,7 @@ class KnownPatients:
         first. If `patient` is given, returns only those of that person, under any of their
         pseudonyms."""
         owners = (None,) if patient is None else same_person(self._state(), patient)
-        found = (each for owner in owners for each in self._vault.corrections(owner))
+        found = (each for owner in owners for each in self._persons.corrections(owner))
         return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
 
     def says_less(self, record: bytes, person: Demographics) -> bool:
@@ -240,7 +240,7 @@ class KnownPatients:
     def has_number(self, record: bytes, number: str) -> bool:
         """Returns whether the Patient in `record` has the patient number `number`, in an identifier
         system that is configured for matching patients."""
-        entry = self._vault.entry(record)
+        entry = self._persons.entry(record)
         return entry is not None and number in self.numbers(entry.person)
 
     def duplicates(self, patient: bytes | None = None) -> tuple[Duplicate, ...]:
@@ -248,7 +248,7 @@ class KnownPatients:
         returns only the pairs that include that patient."""
         state = self._state()
         found: dict[tuple[bytes, bytes], tuple[str, ...]] = {}
-        for number in issued_by(self._vault.shared_numbers(), self._systems):
+        for number in issued_by(self._persons.shared_numbers(), self._systems):
             for (one, first), (other, second) in combinations(self._with_number(state, number), 2):
                 pair = (min(one, other), max(one, other))
                 if one != other and not are_separated(state, one, other):
@@ -256,7 +256,7 @@ class KnownPatients:
                     found[pair] = min(found.get(pair, differs), differs, key=len)
         alike = dict.fromkeys(
             (min(ids), max(ids))
-            for entries in self._vault.similar_patients()
+            for entries in self._persons.similar_patients()
             for one, other in combinations(entries, 2)
             if one.person.sex and one.person.sex == other.person.sex
             if len(ids := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
@@ -272,7 +272,7 @@ class KnownPatients:
     def _with_number(
         self, state: DecodedState, number: str
     ) -> Iterator[tuple[bytes, Demographics]]:
-        for record, person in self._vault.patients_with_number(number):
+        for record, person in self._persons.patients_with_number(number):
             self.check_moved(state, record)
             yield survivor(state, owner_of(record)), person
 
@@ -281,13 +281,13 @@ class KnownPatients:
         number, which data that arrives late may still use. A Patient whose personal details
         conflict with `person` is left out, because the number may have been reassigned."""
         for number in self.numbers(person):
-            for each in self._vault.patients_who_had(number):
+            for each in self._persons.patients_who_had(number):
                 self.check_moved(state, each.record)
                 if not contradictions(person, *self._details(state, owner_of(each.record))):
                     yield each.record
 
     def _stored(self, record: bytes) -> Demographics:
-        entry = self._vault.entry(record)
+        entry = self._persons.entry(record)
         if entry is None:
             raise AnotherPerson(())
         return entry.person
@@ -296,7 +296,7 @@ class KnownPatients:
         """Returns the demographics in this organization's Patient records for `patient`, including
         those under merged pseudonyms."""
         ids = same_person(state, patient)
-        return [person for each in ids for _, person in self._vault.patients_of(each)]
+        return [person for each in ids for _, person in self._persons.patients_of(each)]
 
     def _state(self) -> DecodedState:
         return decoded(self._chain.state)

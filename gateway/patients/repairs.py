@@ -24,10 +24,10 @@ from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
 from gateway.fhir.separation import StoredRecord, separate_records, with_new_ids
-from gateway.index.search.tables import SUFFIX_BYTES
 from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
+from gateway.patients.persons import Persons
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
@@ -44,7 +44,7 @@ from ledger.identity.persons import (
     survivor,
 )
 from ledger.identity.proxies import check_registered
-from ledger.ids import counterpart, new_record_id, owner_of
+from ledger.ids import SUFFIX_BYTES, counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.moves import check_join
 from ledger.records.scopes import is_record_erased
@@ -112,11 +112,13 @@ class PatientRepairs:
         self,
         chain: Chain,
         vault: Vault,
+        persons: Persons,
         reader: AuditedReader,
         writer: RecordWriter,
     ) -> None:
         self._chain = chain
         self._vault = vault
+        self._persons = persons
         self._reader = reader
         self._writer = writer
         self._proposing = Turns()
@@ -241,7 +243,7 @@ class PatientRepairs:
         records = await self._chain.in_thread(lambda: self._records(patient)) if chosen else []
         named = set(chosen)
         # Patient records come next, because the other records are assigned by referring to them.
-        patients = dict(await self._chain.in_thread(lambda: self._vault.patients_of(patient)))
+        patients = dict(await self._chain.in_thread(lambda: self._persons.patients_of(patient)))
         records.sort(key=lambda each: (each.id not in named, each.id not in patients))
         records, unexamined = records[:RECORDS_MAX], records[RECORDS_MAX:]
         if not named <= {each.id for each in records}:
@@ -367,7 +369,7 @@ class PatientRepairs:
         for each in {owner_of(record.id) for record in records}:
             self._check_not_held(each)
         # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.
-        last = {record for each in owners for record, _ in self._vault.patients_of(each)}
+        last = {record for each in owners for record, _ in self._persons.patients_of(each)}
         return sorted(records, key=lambda each: (each.id in last, len(each.versions))), ids
 
     def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
@@ -450,7 +452,7 @@ class PatientRepairs:
         """Returns the owner and category to write to when the record `old` in `category` moves to
         the ID `new`."""
         patient, other = owner_of(old), owner_of(new)
-        general = self._vault.current_key(patient)
+        general = self._vault.current_key(patient, self._persons.categories)
         if general is not None and general.name.category == category:
             return Destination(other)
         return Destination(other, counterpart(category, patient, other))

@@ -29,6 +29,7 @@ from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import Deferred
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
+from node.operator.directory import SALVAGE_FILE
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
 from storage.marks import HighWaterMark, Mark
@@ -44,8 +45,6 @@ REPEATED_LINES_MAX: Final = 8_192
 of the local log is reserved for reads without a quorum."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
-SALVAGE_FILE: Final = "local.salvage"
-"""The file name prefix of old local logs whose lines must still be copied into the current log."""
 _NEW: Final = "local.new"
 _BEGUN: Final = "local.begun"
 _MAGIC: Final = b"MLLOCAL\x01"

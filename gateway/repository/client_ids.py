@@ -31,11 +31,10 @@ from gateway.fhir.search.query import Query, parse_query
 from gateway.gateway import Gateway
 from gateway.http.fhir.context import RequestContext
 from gateway.index.erased_names import is_erased_record
-from gateway.index.search.tables import SUFFIX_BYTES
 from gateway.repository.errors import ledger_only
 from ledger import queries
 from ledger.identity.persons import same_person
-from ledger.ids import new_record_id, owner_of
+from ledger.ids import SUFFIX_BYTES, new_record_id, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import ERASURE
 from ledger.state import decoded
@@ -138,7 +137,7 @@ def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
     import writes such a record to give an existing Patient an additional client-assigned id."""
     state = decoded(gateway.chain.state)
     owners = same_person(state, owner_of(alias))
-    patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
+    patients = (record for each in owners for record, _ in gateway.persons.patients_of(each))
     return (
         _is_current(gateway, alias)
         and any(ERASURE.page(state, each, 1) for each in owners)
@@ -245,7 +244,7 @@ def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
     alias = to_record(ledger_id(gateway, "Basic", PATIENT_ALIAS + fhir_id))
     if alias is None or not _is_current(gateway, alias):
         return fhir_id
-    patients = gateway.vault.patients_of(owner_of(alias))
+    patients = gateway.persons.patients_of(owner_of(alias))
     return min((record_id(each) for each, _ in patients), default=owner_of(alias).hex())
 
 

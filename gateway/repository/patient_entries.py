@@ -149,7 +149,7 @@ class PatientEntries:
             # The bundle's conditions may match what an earlier request stored for this Patient.
             random, writer = self._random_for(entry), self._gateway.writer
             patient = writer.new_patient(random, demo_wallet=self._demo_wallets).principal
-            for record, _ in self._gateway.vault.patients_of(patient):
+            for record, _ in self._gateway.persons.patients_of(patient):
                 return record_id(record), False
         return None
 
@@ -191,7 +191,7 @@ class PatientEntries:
         person = self._people.get(step.entry.index)
         if person is None:
             return
-        known = self._gateway.vault.entry(record)
+        known = self._gateway.persons.entry(record)
         if known is None or known.version != version:
             raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
         request = step.entry.request
@@ -220,7 +220,7 @@ class PatientEntries:
         ids, known = same_person(self._state, patient), self._gateway.known_patients
         if self._is_service or not any(has_keys(self._state, each) for each in ids):
             return
-        stored = (person for each in ids for _, person in self._gateway.vault.patients_of(each))
+        stored = (person for each in ids for _, person in self._gateway.persons.patients_of(each))
         before = {number for person in stored for number in known.numbers(person)}
         after = known.numbers(self._people[entry.index])
         if after - before or (before and not after):

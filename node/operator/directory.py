@@ -37,6 +37,8 @@ from node.operator.keys import (
 
 STAFF_FILE: Final = "staff.toml"
 APPS_FILE: Final = "apps.toml"
+SALVAGE_FILE: Final = "local.salvage"
+"""The file name prefix of old local logs whose lines must still be copied into the current log."""
 LOCK_TRIES_MAX: Final = 10
 LOCK_PAUSE_S: Final = 0.02
 """The pause between attempts to lock a node's directory. Locking is retried because a process that

@@ -24,12 +24,8 @@ from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from gateway.core.chain import Chain
-from gateway.gateway import Gateway, GatewaySettings
+from gateway.gateway import GatewaySettings
 from gateway.http.extension import extension_of
-from gateway.keys.vault import Vault
-from gateway.records.local_log import LocalLog
-from gateway.records.writing import DemoWallets
 from ledger.actions import Action
 from ledger.prepare import prepare
 from node.api.server.app import make_app
@@ -40,8 +36,8 @@ from testnet.goods.names import PREFIXES
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 from tests.gateway.harness import WallClock as GatewayClock
+from tests.gateway.harness import open_gateway
 from tests.node.api.solo import ME, Clock, Consortium, Solo
-from tests.support.databases import new_database
 from tests.support.randomness import random_bytes
 
 FAST = KdfLimits(1, 8_192)
@@ -148,23 +144,6 @@ def settings(path: Path, address: str) -> Iterator[None]:
         yield
 
 
-def open_gateway(node: CommandNode, service: Wallet, path: Path, clock: Clock) -> Gateway:
-    """Opens the node's gateway, which saves the wallets of new patients with all others."""
-    chain = Chain(node, service, random_bytes, GatewayClock(clock))
-    folder = path / "gateway"
-    folder.mkdir()
-    vault = Vault(new_database("sqlite", folder), chain.owner)
-    return Gateway(
-        chain,
-        vault,
-        LocalLog(folder, vault.derive(b"local log")),
-        DemoWallets(path / "wallets", b"secret", random_bytes),
-        folder,
-        GatewaySettings(patient_systems=PATIENT_SYSTEMS),
-        update_service_wallet=lambda change: change(chain.wallet),
-    )
-
-
 @contextmanager
 def serve_node(
     staffed_consortium: StaffedConsortium, path: Path
@@ -179,7 +158,9 @@ def serve_node(
     async def run() -> None:
         nonlocal address, end
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
-        gateway = open_gateway(command_node, staffed_consortium.wallets[ME], path, clock)
+        options = GatewaySettings(path / "wallets", PATIENT_SYSTEMS)
+        service = staffed_consortium.wallets[ME]
+        gateway = open_gateway(path / "node", service, command_node, GatewayClock(clock), options)
         following = asyncio.create_task(gateway.run())
         app = make_app(
             command_node, development=False, clock=clock, extension=extension_of(gateway)

@@ -12,16 +12,14 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.note import open_note
 from client.wallets.wallet import Wallet
 from gateway.core.failures import Failures
-from gateway.core.fence import Fence
 from gateway.core.follower import BlockConsumer, FollowedBlock, Follower
-from gateway.core.index_status import FIRST_LIVE, IndexStatus
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.sqlite import in_memory
 from gateway.gateway import Gateway
 from gateway.keys.key_grants import KeyGranter
 from gateway.keys.rotation import KeyRotator
 from gateway.records.erasure import Eraser
-from gateway.records.writing import DemoWallets, RecordWriter
+from gateway.records.writing import RecordWriter
 from gateway.signin.staff_names import StaffNames
 from ledger.access import patient_queries
 from ledger.actions import Action
@@ -46,21 +44,16 @@ class Consumers:
     follower: Follower = field(init=False)
 
     def __post_init__(self) -> None:
-        chain, vault, keyring = (
-            self.hospital.chain,
-            self.hospital.vault,
-            self.hospital.keyring,
-        )
-        self.failures = failures_of(self.hospital)
-        self.key_granter = KeyGranter(chain, keyring)
-        self.key_rotator = KeyRotator(chain, vault, keyring)
+        gateway = self.hospital.gateway
+        self.failures = gateway.failures
+        self.key_granter = KeyGranter(gateway.chain, gateway.keyring)
+        self.key_rotator = gateway.key_rotator
+        self.writer = gateway.writer
+        # The gateway's own eraser would wait for the record index, which is not running.
+        hooks = [gateway.record_index.forget]
         self.eraser = Eraser(
-            chain, vault.database, [vault.forget], lambda: False, lambda: asyncio.sleep(0)
+            gateway.chain, gateway.database, hooks, lambda: False, lambda: asyncio.sleep(0)
         )
-        wallets = DemoWallets(self.hospital.directory.parent / "patients", b"secret", chain.random)
-        no_index = IndexStatus(chain, vault.database, int, FIRST_LIVE, asyncio.Event())
-        fence = Fence(chain, no_index)
-        self.writer = RecordWriter(chain, vault, keyring, self.key_rotator, fence, wallets)
 
     @asynccontextmanager
     async def following(self, *consumers: BlockConsumer) -> AsyncIterator[Follower]:
@@ -237,17 +230,9 @@ def on_disk(path: Path) -> bytes:
 
 @asynccontextmanager
 async def running(harness: Harness) -> AsyncIterator[Gateway]:
-    """Runs hospital A's whole gateway and fails if it stops on its own."""
-    hospital = harness.a
-    wallets = DemoWallets(harness.path / "patients", b"secret", hospital.chain.random)
-    gateway = Gateway(
-        hospital.chain,
-        hospital.vault,
-        hospital.local_log,
-        wallets,
-        hospital.directory,
-        update_service_wallet=lambda change: change(hospital.chain.wallet),
-    )
+    """Restarts hospital A's gateway, runs all of it, and fails if it stops on its own."""
+    harness.a = harness.hospital("hospital-a")
+    gateway = harness.a.gateway
     task = asyncio.create_task(gateway.run())
     await asyncio.sleep(0)
     try:

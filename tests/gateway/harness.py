@@ -5,12 +5,14 @@ node had caught up with every block.
 """
 
 import asyncio
+import dataclasses
 import random
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, cast
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -21,10 +23,9 @@ from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import new_private_key
-from client.wallets.wallet import Wallet, card, new_wallet, recipient
-from gateway.core.chain import Chain
-from gateway.keys.keyring import Keyring
-from gateway.keys.vault import Vault
+from client.wallets.wallet import Wallet, card, new_wallet, recipient, save_wallet
+from gateway.gateway import DEFAULT_SETTINGS, Gateway, GatewaySettings
+from gateway.keys.vault import GATEWAY_FOLDER, save_vault_key
 from gateway.records.local_log import LocalLog
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader
@@ -34,13 +35,21 @@ from ledger.actions import Action
 from ledger.ids import emergency_summary, logged_ms, owner_of
 from ledger.schema.consent import AccessedContent, AccessEntry, AccessLog, ConsentRevoke
 from ledger.schema.fields import Period, Purpose
+from node.backend import Backend
+from node.clock import Clock as NodeClock
+from node.operator.database_url import DatabaseUrl
+from node.operator.keys import SERVICE_WALLET
 from testnet.goods.names import PREFIXES
+from tests.client.harness import FAST
 from tests.node.api.solo import Clock, Solo
-from tests.support.databases import new_database
+from tests.support.databases import KEY, create_tables, url_of
+from tests.support.randomness import random_bytes
 
 VALIDATOR = "hospital-a"
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
+SECRET = b"secret"
+"""The passphrase of a gateway's keys, and of the wallets that it creates for patients."""
 SOON_S = 30.0
 """A generous timeout for something that normally happens immediately."""
 
@@ -150,17 +159,47 @@ def logged_accesses(solo: Solo, patient: bytes, *logs: LocalLog) -> list[AccessE
     return [entry for _, entry in sorted(timed, key=lambda each: each[0])]
 
 
+def open_gateway(
+    directory: Path,
+    service: Wallet,
+    backend: Backend,
+    clock: NodeClock,
+    settings: GatewaySettings = DEFAULT_SETTINGS,
+    engine: str = "sqlite",
+) -> Gateway:
+    """Opens the gateway in `directory` as a node does. The first call creates its key files."""
+    keys = directory / "keys"
+    is_first_start = not (keys / SERVICE_WALLET).exists()
+    if is_first_start:
+        keys.mkdir(mode=0o700, parents=True, exist_ok=True)
+        save_wallet(keys / SERVICE_WALLET, service, SECRET, random_bytes, FAST)
+        save_vault_key(keys, 2 * KEY, SECRET, random_bytes)
+    is_empty = is_first_start and not (directory / GATEWAY_FOLDER).exists()
+    if url := url_of(engine, directory / GATEWAY_FOLDER):
+        settings = dataclasses.replace(settings, database=DatabaseUrl(url, engine))
+    with patch("gateway.gateway.LocalLog", RecordingLog):
+        gateway = Gateway.open(directory, SECRET, backend, clock, random_bytes, settings)
+    assert gateway is not None
+    if is_empty:  # A gateway that has lost its database must create the tables itself.
+        create_tables(gateway.database)
+    return gateway
+
+
 @dataclass
 class Hospital:
-    """The components of one hospital's gateway."""
+    """One hospital's gateway, which is not running, and a reader with the test's timeouts."""
 
     directory: Path
-    chain: Chain
-    vault: Vault
-    keyring: Keyring
-    local_log: LocalLog
+    gateway: Gateway
     reader: AuditedReader
     clinician: Wallet
+
+    def __post_init__(self) -> None:
+        self.chain = self.gateway.chain
+        self.vault = self.gateway.vault
+        self.persons = self.gateway.persons
+        self.keyring = self.gateway.keyring
+        self.local_log = self.gateway.local_log
 
     def requester(self, purpose: Purpose = "TREAT") -> Requester:
         return Requester(self.clinician.principal, purpose)
@@ -179,7 +218,7 @@ class Harness:
         self.solo = Solo(self.hospitals, self.path, self.clock)  # type: ignore[arg-type]
         self.solo.autocommit = True
         self.anna = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
-        self.vaults: list[Vault] = []
+        self.gateways: list[Gateway] = []
         self.a = self.hospital("hospital-a")
         self.b = self.hospital("hospital-b")
         self.general: CategoryKey | None = None
@@ -189,23 +228,22 @@ class Harness:
     ) -> Hospital:
         """Opens the gateway of `member`, reusing the files of any previous run."""
         staff = self.hospitals.staff[member]
-        chain = Chain(self.solo, staff["service"], self.hospitals.random, WallClock(self.clock))
-        folder = self.path / member / "gateway"
-        folder.mkdir(parents=True, exist_ok=True)
-        vault = Vault(new_database(self.engine, folder), chain.owner)
-        self.vaults.append(vault)
-        keyring = Keyring(chain, vault)
-        log = RecordingLog(folder, vault.derive(b"local log"))
+        directory, clock = self.path / member, WallClock(self.clock)
+        settings = GatewaySettings(directory / "patients")
+        gateway = open_gateway(directory, staff["service"], self.solo, clock, settings, self.engine)
+        self.gateways.append(gateway)
         reader = AuditedReader(
-            chain, keyring, log, grant_timeout_s=grant_timeout_s, commit_s=commit_s
+            gateway.chain,
+            gateway.keyring,
+            gateway.local_log,
+            grant_timeout_s=grant_timeout_s,
+            commit_s=commit_s,
         )
-        return Hospital(folder, chain, vault, keyring, log, reader, staff["clinician"])
+        return Hospital(directory / GATEWAY_FOLDER, gateway, reader, staff["clinician"])
 
     def close(self) -> None:
-        for vault in self.vaults:
-            vault.close()
-        for hospital in (self.a, self.b):
-            hospital.local_log.close()
+        for gateway in self.gateways:
+            gateway.close()
         self.solo.close()
 
     # Transactions.

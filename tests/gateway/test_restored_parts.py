@@ -19,11 +19,8 @@ from chain.transport import transport_certificate
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.core.chain import Chain
 from gateway.database import DatabaseProblem
 from gateway.gateway import Gateway
-from gateway.keys.vault import Vault
-from gateway.records.local_log import LocalLog
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import new_case_id
@@ -48,10 +45,9 @@ from storage.attachments import AttachmentStore
 from storage.protocols import Position
 from storage.votes import VoteStore
 from tests.gateway.following import on_disk, running, settled
-from tests.gateway.harness import Harness, Hospitals
+from tests.gateway.harness import Harness, Hospitals, open_gateway
 from tests.node.cluster import Mesh, Switchboard
-from tests.support.databases import detach, new_database
-from tests.support.randomness import random_bytes
+from tests.support.databases import detach
 from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B = "hospital-a", "hospital-b"
@@ -156,13 +152,9 @@ class Pair:
             self.backend = await stack.enter_async_context(self.started(path, A, board))
             self.peer = await stack.enter_async_context(self.started(path, B, board))
             wallet = self.hospitals.staff[A]["service"]
-            chain = Chain(self.backend, wallet, random_bytes, SystemClock())
-            folder.mkdir(exist_ok=True)
             detach(self.engine, folder)
-            vault = Vault(new_database(self.engine, folder), chain.owner)
-            log = LocalLog(folder, vault.derive(b"local log"))
-            gateway = Gateway(
-                chain, vault, log, None, folder, update_service_wallet=lambda it: it(wallet)
+            gateway = open_gateway(
+                path / A, wallet, self.backend, SystemClock(), engine=self.engine
             )
             stack.callback(gateway.close)
             yield gateway
@@ -226,7 +218,7 @@ class Pair:
             *(raw[-32:] in disk for raw in patient.contents.values()),
             *map(self.backend.attachments.has, patient.contents),
             *(each in indexed for each in patient.records),
-            bool(gateway.vault.patients_of(patient.wallet.principal)),
+            bool(gateway.persons.patients_of(patient.wallet.principal)),
             gateway.vault.category_key(patient.key.name) is not None,
         }
 
@@ -467,13 +459,13 @@ async def test_parts_of_another_history_are_refused(
     await harness.register(PERSON)
     async with running(harness) as gateway:
         await settled(harness, gateway)
+    shutil.copytree(tmp_path / A, tmp_path / "fork" / A)
     with closing(Harness(hospitals, tmp_path / "fork")) as fork:
-        fork.a.vault, database = harness.a.vault, harness.a.vault.database
 
         async def reports(code: str) -> None:
-            await async_until(lambda: code in str(database.explain_problem()))
+            await async_until(lambda: code in str(gateway.database.explain_problem()))
             with pytest.raises(DatabaseProblem, match=code):
-                gateway.vault.patients_of(harness.anna.principal)
+                gateway.persons.patients_of(harness.anna.principal)
 
         fork.solo.is_ready = False
         async with running(fork) as gateway:

@@ -21,10 +21,8 @@ from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.references import RECORD_HEX, URN_UUID
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, name_endings
 from gateway.index.search.overlaps import BASES, FAMILIES, without_repeats
-from ledger.ids import OWNER_BYTES
+from ledger.ids import OWNER_BYTES, SUFFIX_BYTES
 
-SUFFIX_BYTES: Final = 12
-"""The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",

@@ -11,9 +11,9 @@ from client.wallets.wallet import load_wallet
 from gateway.patients import repairs
 from ledger.schema.identity_change import IdentityComplete
 from node.backend import Busy
-from tests.gateway.harness import Hospitals
+from tests.gateway.harness import SECRET, Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, oru, pid
-from tests.gateway.http.harness import SECRET, patient
+from tests.gateway.http.harness import patient
 from tests.gateway.http.patients import approve, repair
 
 ADMISSION, EARLIER = adt("A01", 1, pid(), "V1"), oru(2, pid(), "O1", K="earlier")

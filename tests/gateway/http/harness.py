@@ -18,12 +18,9 @@ from client.builder import Provision, TransactionBuilder
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.core.chain import Chain
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
-from gateway.keys.vault import Vault
-from gateway.records.writing import DemoWallets
 from gateway.signin.oidc.provider import OidcSettings
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
@@ -31,10 +28,16 @@ from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.app import make_app
 from node.api.server.listener import Runner
 from storage.errors import AttachmentMissing
-from tests.gateway.harness import HOUR_MS, Hospitals, RecordingLog, WallClock, logged_accesses
+from tests.gateway.harness import (
+    HOUR_MS,
+    SECRET,
+    Hospitals,
+    WallClock,
+    logged_accesses,
+    open_gateway,
+)
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
-from tests.support.databases import create_tables, new_database
 from tests.support.randomness import random_bytes
 from tests.support.samples import FHIR
 from tests.support.waiting import async_until
@@ -42,7 +45,6 @@ from tests.support.waiting import async_until
 APP = "https://app.example"
 """The origin of a browser app that the operator allows."""
 BASE = "/fhir/R4"
-SECRET = b"the wallets of patients"
 JSON = {"Content-Type": "application/fhir+json"}
 
 
@@ -287,10 +289,9 @@ async def hospital(
     backend = copy.copy(solo)
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
-    is_first_start = not (path / member).exists()
-    gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc, engine=engine)
-    if is_first_start:  # A gateway that has lost its database must create the tables itself.
-        await asyncio.to_thread(create_tables, gateway.database)
+    directory, clock = path / member, WallClock(solo.clock)
+    settings = GatewaySettings(directory / "patients", ("urn:hospital-a",), epcis, oidc=oidc)
+    gateway = open_gateway(directory, staff["service"], backend, clock, settings, engine)
     app = make_app(
         backend,
         development=False,
@@ -306,36 +307,6 @@ async def hospital(
             yield site
         finally:
             await site.stop()
-
-
-def open_gateway(
-    hospitals: Hospitals,
-    path: Path,
-    backend: Solo,
-    member: str,
-    *,
-    epcis: EpcisSettings = DEFAULTS,
-    oidc: OidcSettings | None = None,
-    engine: str = "sqlite",
-) -> Gateway:
-    """Opens the gateway, reusing the files from its previous run."""
-    wallet = hospitals.staff[member]["service"]
-    chain = Chain(backend, wallet, hospitals.random, WallClock(backend.clock))
-    folder = path / member / "gateway"
-    folder.mkdir(parents=True, exist_ok=True)
-    vault = Vault(new_database(engine, folder), chain.owner)
-    log = RecordingLog(folder, vault.derive(b"local log"))
-    wallets = DemoWallets(path / member / "patients", SECRET, chain.random)
-    settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)
-    return Gateway(
-        chain,
-        vault,
-        log,
-        wallets,
-        folder,
-        settings,
-        update_service_wallet=lambda change: change(chain.wallet),
-    )
 
 
 # Sample resources.

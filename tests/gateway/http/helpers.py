@@ -13,9 +13,9 @@ from ledger.schema.consortium import (
 from ledger.schema.record import RECORD
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.member_commands import FAST
+from tests.gateway.harness import SECRET
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import (
-    SECRET,
     Harness,
     Hospital,
     Reply,

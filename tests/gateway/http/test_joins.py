@@ -312,5 +312,5 @@ async def test_proxy_and_erasure_reach_what_was_written_under_both_pseudonyms(
     assert not any(map(attachments.has, digests))
     for site in (harness.a, harness.b):
         assert not site.gateway.record_index.known(records)
-        assert not any(site.gateway.vault.patients_of(each) for each in owners)
+        assert not any(site.gateway.persons.patients_of(each) for each in owners)
     assert not (await harness.b.get("/Observation", who="service")).resources

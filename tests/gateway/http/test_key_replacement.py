@@ -22,7 +22,8 @@ from ledger.state import decoded
 from node.operator.errors import CommitTimeout
 from tests.cli.member_commands import FAST, settings
 from tests.cli.terminal import Outcome, Terminal
-from tests.gateway.http.harness import SECRET, Harness, observation
+from tests.gateway.harness import SECRET
+from tests.gateway.http.harness import Harness, observation
 from tests.gateway.http.helpers import save_wallets
 from tests.support.randomness import random_bytes
 

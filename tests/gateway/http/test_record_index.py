@@ -143,6 +143,7 @@ async def test_record_whose_key_is_not_fetched_yet_is_not_skipped(
     records, ours = await put_directly(harness, pseudonym, b"{}"), harness.a.gateway.record_index
     await harness.settled()
     await asyncio.to_thread(harness.a.gateway.vault.forget, pseudonym)
+    await asyncio.to_thread(harness.a.gateway.persons.forget, pseudonym)
     state = harness.solo.store.state
     name = name_of(records[0], queries.record(state, records[0]))
     epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)

@@ -32,9 +32,8 @@ from ledger.schema.identity import OrganizationRekey
 from ledger.schema.succession import HandoverOffer, KeyRange
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
-from tests.gateway.harness import Hospitals
+from tests.gateway.harness import SECRET, Hospitals
 from tests.gateway.http.harness import (
-    SECRET,
     Harness,
     Hospital,
     hospital,

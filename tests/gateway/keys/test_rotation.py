@@ -195,7 +195,7 @@ async def test_consent_expiries_survive_a_restart(consumers: Consumers) -> None:
         await harness.grant(until_ms=harness.clock.now_ms + DAY_MS)
         await open_to_b(consumers, record)
         await consumers.settled()
-    again = Consumers(harness, harness.a)
+    again = Consumers(harness, harness.hospital("hospital-a"))
     async with again.following():
         harness.clock.now_s += DAY_MS / 1_000
         await harness.put(TEXT)

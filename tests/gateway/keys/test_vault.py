@@ -1,4 +1,4 @@
-"""Tests that the vault stores data durably, deletes it permanently and keeps it unreadable."""
+"""Tests that keys and demographics are stored durably, deleted permanently and kept unreadable."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -7,8 +7,10 @@ from random import Random
 
 import pytest
 
+from client.crypto.category import CategoryKey
 from gateway.database import Database
 from gateway.keys.vault import VAULT_KEY, Vault, open_vault, open_vault_key
+from gateway.patients.persons import Persons
 from ledger.ids import emergency_summary, owner_of
 from node.operator.errors import OperatorError
 from node.operator.keys import new_organization, save_organization
@@ -32,9 +34,17 @@ def vault(database: Database) -> Vault:
     return Vault(database, OURS)
 
 
+def persons(vault: Vault) -> Persons:
+    return Persons(vault.database, OURS)
+
+
+def current_key(vault: Vault) -> CategoryKey | None:
+    return vault.current_key(ANNA, persons(vault).categories)
+
+
 def numbered(vault: Vault, number: str) -> list[bytes]:
     """Returns the pseudonyms of the patients with the identifier `number`."""
-    return [owner_of(record) for record, _ in vault.patients_with_number(number)]
+    return [owner_of(record) for record, _ in persons(vault).patients_with_number(number)]
 
 
 def test_data_survives_a_restart(engine: str, tmp_path: Path) -> None:
@@ -50,20 +60,20 @@ def test_data_survives_a_restart(engine: str, tmp_path: Path) -> None:
 
 def test_current_key_is_the_newest_of_the_first_category(vault: Vault) -> None:
     vault.store_write_keys(key_of(category=emergency_summary(ANNA)), key_of(author=OTHERS, epoch=9))
-    assert vault.current_key(ANNA) is None
+    assert current_key(vault) is None
     vault.store_write_keys(key_of(epoch=1), key_of(), key_of(category=IMAGING, epoch=5))
-    assert vault.current_key(ANNA) == key_of(epoch=1)
+    assert current_key(vault) == key_of(epoch=1)
 
 
 def test_recovered_key_does_not_set_the_general_category(vault: Vault) -> None:
     vault.store_recovered_keys(key_of(category=IMAGING))
-    assert vault.current_key(ANNA) is None
+    assert current_key(vault) is None
     vault.store_write_keys(key_of())
-    assert vault.current_key(ANNA) == key_of()
+    assert current_key(vault) == key_of()
     vault.store_write_keys(key_of(category=IMAGING))
     vault.store_recovered_keys(key_of(category=IMAGING))
     vault.forget(ANNA, category=GENERAL)
-    assert vault.current_key(ANNA) == key_of(category=IMAGING)
+    assert current_key(vault) == key_of(category=IMAGING)
 
 
 def test_rebuilt_vault_infers_the_general_category_from_patient_records(vault: Vault) -> None:
@@ -71,21 +81,23 @@ def test_rebuilt_vault_infers_the_general_category_from_patient_records(vault: V
     store_patient(vault, "a|1", category=emergency_summary(ANNA))
     store_patient(vault, "a|1", category=IMAGING, author=OTHERS)
     store_patient(vault, "a|1")
-    assert vault.current_key(ANNA) == key_of()
+    assert current_key(vault) == key_of()
 
 
 def test_identifier_follows_the_latest_patient_version(vault: Vault) -> None:
     store_patient(vault, "a|1")
     anna = store_patient(vault, "a|3", version=2)
-    assert (vault.shared_numbers(), vault.similar_patients()) == ((), ())
+    assert (persons(vault).shared_numbers(), persons(vault).similar_patients()) == ((), ())
     bert = store_patient(vault, "a|3", BERT, version=2)
     store_patient(vault, "a|2", BERT)
     store_patient(vault, "a|3", OTHERS, author=OTHERS)
     assert (numbered(vault, "a|1"), numbered(vault, "a|2")) == ([], [])
     assert numbered(vault, "a|3") == [ANNA, BERT], "Patient records by other authors are ignored"
-    assert vault.shared_numbers() == ("a|3",)
-    assert [{it.record for it in each} for each in vault.similar_patients()] == [{anna, bert}]
-    vault.store_person(anna, 3, GENERAL, OURS, None)
+    assert persons(vault).shared_numbers() == ("a|3",)
+    assert [{it.record for it in each} for each in persons(vault).similar_patients()] == [
+        {anna, bert}
+    ]
+    persons(vault).store(anna, 3, GENERAL, OURS, None)
     assert numbered(vault, "a|3") == [BERT]
 
 
@@ -93,10 +105,10 @@ def test_tampered_rows_cannot_reassign_an_identifier(vault: Vault) -> None:
     store_patient(vault, "a|1")
     store_patient(vault, "a|2", BERT)
     with vault.database.writing() as rows:
-        rows.run("UPDATE person_term SET term = ?", (vault._term("a|1"),))
-        rows.run("UPDATE person SET owner = ?", (vault._tag(ANNA),))
+        rows.run("UPDATE person_term SET term = ?", (persons(vault)._term("a|1"),))
+        rows.run("UPDATE person SET owner = ?", (persons(vault)._tag(ANNA),))
     assert numbered(vault, "a|1") == [ANNA]
-    assert len(vault.patients_of(ANNA)) == 1
+    assert len(persons(vault).patients_of(ANNA)) == 1
 
 
 def test_concurrent_writes_lose_nothing(vault: Vault) -> None:
@@ -115,13 +127,15 @@ def test_forget_deletes_only_its_scope(vault: Vault) -> None:
     general = all_rows(vault)
     vault.store_write_keys(key_of(category=IMAGING))
     keys = all_rows(vault)
-    vault.forget(ANNA, record=store_patient(vault, "a|1", category=IMAGING))
+    persons(vault).forget(ANNA, record=store_patient(vault, "a|1", category=IMAGING))
     assert all_rows(vault) == keys
     store_patient(vault, "a|1", category=IMAGING)
     vault.forget(ANNA, category=IMAGING)
+    persons(vault).forget(ANNA, category=IMAGING)
     assert all_rows(vault) == general
     for _ in range(2):
         vault.forget(ANNA)
+        persons(vault).forget(ANNA)
         assert all_rows(vault) == of_bert
 
 
@@ -131,7 +145,7 @@ def test_rows_contain_no_plaintext(vault: Vault) -> None:
     stored = b"".join(each for row in all_rows(vault) for each in row if not isinstance(each, int))
     for secret in (b"canary", b"1970-", ANNA, GENERAL, key_of().secret, KEY, OURS):
         assert secret not in stored
-    assert "canary" not in repr(vault.entry(record))
+    assert "canary" not in repr(persons(vault).entry(record))
 
 
 def test_files_contain_no_plaintext(tmp_path: Path) -> None:
@@ -168,7 +182,7 @@ def test_vault_key_is_encrypted_with_the_node_passphrase(tmp_path: Path) -> None
     key = open_vault_key(keys, passphrase, rng, create=False)
     assert key not in (keys / VAULT_KEY).read_bytes()
     with closing(open_vault(tmp_path, passphrase, OURS, rng)) as again:
-        assert again.current_key(ANNA) == key_of()
+        assert current_key(again) == key_of()
     with pytest.raises(OperatorError) as refused:
         open_vault(tmp_path, b"another one", OURS, rng)
     assert refused.value.number == "E009"

@@ -5,6 +5,7 @@ from random import Random
 from client.crypto.category import CategoryKey, CategoryName, new_category_key
 from gateway.fhir.demographics import Demographics
 from gateway.keys.vault import Vault
+from gateway.patients import persons
 
 OURS = b"our organization"
 OTHERS = b"another hospital"
@@ -32,10 +33,11 @@ def store_patient(
 ) -> bytes:
     """Stores a Patient with the identifier `number` and returns its record ID."""
     person = Demographics((number,), (), ("ames-canary",), "1970-01-01", "female")
-    vault.store_person(owner + category, version, category, author, person)
+    persons.Persons(vault.database, OURS).store(owner + category, version, category, author, person)
     return owner + category
 
 
 def all_rows(vault: Vault) -> list[tuple]:
+    vault.database.declare(persons.SCHEMA)
     with vault.database.reading() as rows:
         return [row for table in TABLES for row in rows.all(f"SELECT * FROM {table}")]

@@ -65,7 +65,7 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
     consent = await harness.grant()
     person = Demographics(("urn:mrn|1",), (), (), "", "")
     name = harness.general.name
-    harness.a.vault.store_person(record, 1, name.category, name.author, person)
+    harness.a.persons.store(record, 1, name.category, name.author, person)
     async with consumers.following():
         await log(harness, harness.b, consent, records=[record])
         await async_until(
@@ -86,9 +86,9 @@ async def test_erased_patient_is_deleted_from_disk_and_vault_and_attested(
         with pytest.raises(AttachmentErased):
             harness.solo.attachments.read(digest)
         assert is_gone(harness, raw)
-    assert harness.a.vault.patients_with_number("urn:mrn|1") == ()
+    assert harness.a.persons.patients_with_number("urn:mrn|1") == ()
     assert harness.a.vault.category_key(name) is None
-    assert harness.a.vault.entry(record) is None
+    assert harness.a.persons.entry(record) is None
 
 
 async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None:
@@ -98,7 +98,7 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     name = harness.general.name
     for each in (record, other):
         person = Demographics((), (), (), "", "")
-        harness.a.vault.store_person(each, 1, name.category, name.author, person)
+        harness.a.persons.store(each, 1, name.category, name.author, person)
     (gone,) = ciphertexts(harness, record).values()
     cleaned: list[tuple[bytes, bytes | None, bytes | None]] = []
     consumers.eraser.add_forget_hook(lambda *scope: cleaned.append(scope))
@@ -108,7 +108,7 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
         await async_until(lambda: attested(harness, erasure))
     assert is_gone(harness, gone)
     assert ciphertexts(harness, other)
-    assert [each for each, _ in harness.a.vault.patients_of(harness.anna.principal)] == [other]
+    assert [each for each, _ in harness.a.persons.patients_of(harness.anna.principal)] == [other]
     assert cleaned == [(harness.anna.principal, None, record)]
     (opened,) = await harness.a.reader.open(harness.a.requester(), [other])
     assert opened.content == b"stays"
@@ -164,22 +164,18 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
         raise Crashed
 
     if line == "erase":
-        harness.solo.attachments.finish_erasures = crash  # type: ignore[method-assign]
+        harness.a.chain.finish_erasures = crash  # type: ignore[assignment]
     elif line == "forget":
         consumers.eraser._forget.insert(0, crash)
     else:
-        consumers.eraser._chain.commit = crash  # type: ignore[method-assign,assignment]
+        harness.a.chain.commit = crash  # type: ignore[method-assign,assignment]
     await approve(harness, erasure)
     with pytest.raises(BaseExceptionGroup):
         await Follower(
             harness.a.chain, harness.a.vault, [consumers.eraser], consumers.failures
         ).run()
-    if line == "erase":
-        del harness.solo.attachments.finish_erasures
-    if line == "commit":
-        del consumers.eraser._chain.commit
     assert not attested(harness, erasure)
-    again = Consumers(harness, harness.a)
+    again = Consumers(harness, harness.hospital("hospital-a"))
     async with again.following():
         await async_until(lambda: attested(harness, erasure))
     assert is_gone(harness, raw)

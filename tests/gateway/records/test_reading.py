@@ -563,8 +563,8 @@ async def test_no_clinical_text_in_files_logs_or_reprs(
     (record,) = await harness.register(canary)
     person = Demographics(("canary number",), (), ("canary name",), "", "")
     name = harness.name(record)
-    harness.a.vault.store_person(record, 1, name.category, name.author, person)
-    known = harness.a.vault.entry(record)
+    harness.a.persons.store(record, 1, name.category, name.author, person)
+    known = harness.a.persons.entry(record)
     (opened,) = await harness.a.reader.open(harness.a.requester(), [record])
     harness.solo.is_ready = False
     await harness.a.reader.open(harness.a.requester(), [record])

@@ -122,7 +122,7 @@ async def test_latest_response_applies_to_a_plan_that_was_proposed_repeatedly(
 
 async def test_author_cannot_forge_the_patients_response(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
-    key = harness.a.gateway.vault.current_key(pseudonym)
+    key = harness.a.gateway.vault.current_key(pseudonym, harness.a.gateway.persons.categories)
     assert key is not None
     answer = {"url": "answer", "valueCode": "accept"}
     forged = [{"url": "urn:medlock:extension:care-plan", "extension": [answer]}, {"url": []}]
@@ -155,7 +155,7 @@ async def test_erased_records_disappear_from_every_response(harness: Harness) ->
 async def test_finds_records_written_outside_the_gateway(harness: Harness) -> None:
     """Writes like `record put`: with the organization's wallet and author-chosen ids."""
     pseudonym, _ = await harness.liz()
-    key = harness.a.gateway.vault.current_key(pseudonym)
+    key = harness.a.gateway.vault.current_key(pseudonym, harness.a.gateway.persons.categories)
     assert key is not None
     builder = harness.builder(harness.a.staff["service"])
     builder.put(
