@@ -16,8 +16,7 @@ from typing import Any, Final
 import click
 
 from cli.connection import testnet_directory
-from cli.dev.demo import run_patient_demo
-from cli.dev.demo_runner import StepResult
+from cli.dev.demo import demo
 from cli.dev.sample_users import HOSPITAL, link_as
 from cli.dev.samples import load_samples
 from cli.output import (
@@ -27,11 +26,8 @@ from cli.output import (
     print_line,
     print_progress,
     table,
-    wants_json,
 )
-from cli.supply.demo import run_supply_demo
 from node.operator.errors import (
-    Exit,
     InvalidArgument,
     NetworkNotReady,
     NodeNotRunning,
@@ -56,19 +52,12 @@ from testnet.network import heal as heal_links
 from testnet.network import partition as cut_links
 from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
 
-SAMPLES: Final = Path(__file__).resolve().parents[2] / "configs" / "samples"
-PATIENT_SAMPLES: Final = SAMPLES / "patient"
-"""The sample records for `medlock testnet demo`. `testnet up` does not load them."""
-DEMOS: Final = {
-    "patient": (run_patient_demo, PATIENT_SAMPLES),
-    "supply": (run_supply_demo, SAMPLES / "supply"),
-}
 FOLLOW_POLL_S: Final = 0.2
 
 _NAME = click.argument("name")
 
 
-testnet = click.Group("testnet")
+testnet = click.Group("testnet", [demo])
 
 
 @testnet.command()
@@ -260,33 +249,6 @@ def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
     if delete:
         purge(network)
     print_document({"stopped": stopped, "purged": delete}, f"stopped {len(stopped)} nodes")
-
-
-@testnet.command()
-@click.argument("name", type=click.Choice(tuple(DEMOS)), default="patient")
-@testnet_directory
-@json_option
-def demo(name: str, path: Path) -> None:
-    """Run a step-by-step demo on the running network.
-
-    `patient` shows a patient's records and consents. `supply` follows medicines from the
-    manufacturer to a patient. Exits with code 1 if a step fails.
-    """
-    network = load_testnet(path)
-    run_demo, samples = DEMOS[name]
-    results = run_demo(network, samples, (lambda _: None) if wants_json() else _print_step)
-    passed = all(each.as_expected for each in results)
-    verdict = "passed" if passed else "failed"
-    document = {"steps": [each.document() for each in results], "verdict": verdict}
-    print_document(document, f"\n{len(results)} steps: {verdict}")
-    if not passed:
-        sys.exit(Exit.CHECK_FAILED)
-
-
-def _print_step(result: StepResult) -> None:
-    typed = f"\n    $ {result.command}" if result.command else ""
-    mark = "→" if result.as_expected else "FAILED:"
-    print_line(f"{result.number:>2}. {result.description}{typed}\n    {mark} {result.outcome}")
 
 
 def _bring_up(

@@ -9,12 +9,11 @@ from cli.supply.quality import excursion, quarantine, recall, suspect, verificat
 from cli.supply.reads import alerts, locate, trace, verify
 from cli.supply.registers import lot, party, product
 from cli.supply.shipments import shipment
-from cli.supply.simulate import simulate
 from cli.supply.stock import count, notice, stock
 
 supply = click.Group(
     "supply",
-    [capture, locate, trace, verify, alerts, recall, product, party, simulate],
+    [capture, locate, trace, verify, alerts, recall, product, party],
     help="Identify an item by its GS1 element string, such as (01)…(21)…, by an EPC URN, or by a "
     "GS1 Digital Link or its path.",
 )

@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import sync_playwright
 
+from testnet.transcript import console_blocks
 from tests.cli.help_cost import check_help
-from tests.network.transcript import console_blocks, document_shell
+from tests.network.transcript import document_shell
 from tests.support import zygote
 from tests.support.programs import UV
 from tests.web.every_page import every_page

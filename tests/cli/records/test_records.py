@@ -836,16 +836,6 @@ def test_ledger_rejections_include_the_rule(cli: PatientCommands) -> None:
         assert failure["fix"] == REJECTIONS[code].fix
 
 
-def test_failing_demo_reports_the_step_and_exits_with_1(cli: PatientCommands) -> None:
-    """The demo reads through hospital B's node, which this network does not have."""
-    outcome = cli.run("testnet", "demo", "--dir", cli.path)
-    assert outcome.code == 1
-    assert outcome.out.count("FAILED:") == 1
-    *_, last, _, verdict = outcome.out.splitlines()
-    assert last.startswith("    FAILED: exit 3: [E001]")
-    assert verdict.endswith(" steps: failed")
-
-
 def test_notes_never_appear_in_output_or_in_plaintext(cli: PatientCommands) -> None:
     note = cli.file("note", CANARY)
     asked = cli.run(

@@ -25,7 +25,7 @@ PACK, GIVEN, MOVING = (names.pack(GTIN, each) for each in "123")
 AT_MS = 1_700_000_000_000
 MANUFACTURER = ("--as", "manufacturer-administrator")
 WALLETS = ("hospital-a", "manufacturer-administrator", "hospital-a-administrator")
-SUPPLY = [name for name in COMMANDS if name.startswith("supply ") and name != "supply simulate"]
+SUPPLY = [name for name in COMMANDS if name.startswith("supply ")]
 NOT_RUN = {"supply product share", "supply count", "supply shipment file", "supply recall open"}
 """Commands that need other goods or a gateway, or that read back what they committed."""
 

@@ -10,10 +10,11 @@ import pytest
 
 from client.wallets.wallet import save_wallet
 from gateway.epcis.service.supply import DEFAULTS
+from testnet.transcript import Shell, console_blocks
 from tests.cli.member_commands import FAST, WallClock
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import hospital
-from tests.network.transcript import ROOT, Shell, console_blocks
+from tests.network.transcript import ROOT
 from tests.node.api.solo import Solo
 from tests.support.randomness import random_bytes
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from node.operator.directory import Directory
+from testnet.transcript import Shell, console_blocks
 from tests.network.harness import Testnet, run
 from tests.network.reconfigured import log, restart, write
-from tests.network.transcript import ROOT, Shell, console_blocks, document_shell
+from tests.network.transcript import ROOT, document_shell
 from tests.support import samples
 from tests.support.certificates import certificate_for
 from tests.support.waiting import until

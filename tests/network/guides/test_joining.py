@@ -12,6 +12,7 @@ import pytest
 from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import kill
+from testnet.transcript import Shell
 from tests.network.consortium.harness import (
     MANUFACTURER,
     NEW,
@@ -23,7 +24,7 @@ from tests.network.consortium.harness import (
     enrollment,
 )
 from tests.network.harness import NODES
-from tests.network.transcript import Shell, runbook
+from tests.network.transcript import runbook
 from tests.support import zygote
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

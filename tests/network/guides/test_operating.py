@@ -22,7 +22,8 @@ from client.errors import ApiError
 from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop
-from tests.network.transcript import ROOT, Shell, console_blocks
+from testnet.transcript import Shell, console_blocks
+from tests.network.transcript import ROOT
 from tests.support import zygote
 from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from testnet.plan import free_ports
-from tests.network.transcript import Command, Shell, runbook
+from testnet.transcript import Command, Shell
+from tests.network.transcript import runbook
 from tests.support import zygote
 from tests.support.waiting import until
 

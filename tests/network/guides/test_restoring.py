@@ -13,12 +13,13 @@ from client import endpoints
 from node.operator.directory import Directory
 from node.process.disk_space import disk_capacity
 from testnet.plan import free_ports
+from testnet.transcript import Command, Shell
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import NODES, Testnet, medlock, running
 from tests.network.plaintext import read_all_files
 from tests.network.reconfigured import restart, write
-from tests.network.transcript import Command, Shell, runbook
+from tests.network.transcript import runbook
 from tests.support import zygote
 from tests.support.waiting import async_until, until
 

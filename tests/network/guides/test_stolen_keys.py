@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.network.transcript import ROOT, console_blocks, document_shell
+from testnet.transcript import console_blocks
+from tests.network.transcript import ROOT, document_shell
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 

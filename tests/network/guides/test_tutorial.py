@@ -1,18 +1,12 @@
-"""Runs the tutorial and the demo against one network of real nodes."""
+"""Runs the tutorial against a network of real nodes."""
 
 from collections.abc import Iterator
 
 import pytest
 
-from tests.network.harness import NODES, medlock
-from tests.network.transcript import (
-    ROOT,
-    Command,
-    Shell,
-    console_blocks,
-    document_shell,
-    output_pattern,
-)
+from testnet.transcript import Command, Shell, console_blocks, output_pattern
+from tests.network.harness import NODES
+from tests.network.transcript import ROOT, document_shell
 
 pytestmark = pytest.mark.network
 BLOCKS = console_blocks((ROOT / "docs" / "tutorial.md").read_text("utf-8"))
@@ -30,27 +24,6 @@ def test_the_tutorial_prints_the_documented_output(shell: Shell) -> None:
         shell.check(block)
     directory = shell.folder / ".medlock" / "testnet"
     assert {path.name for path in directory.iterdir()} >= set(NODES)
-
-
-def test_every_step_of_the_demo_passes(shell: Shell) -> None:
-    path = shell.folder / ".medlock" / "testnet"
-    demo = medlock("testnet", "demo", "--dir", path, "--json").document
-    assert demo["verdict"] == "passed"
-    assert all(each["as_expected"] for each in demo["steps"])
-    assert [each["step"] for each in demo["steps"]] == list(range(1, len(demo["steps"]) + 1))
-    outcomes = " / ".join(each["outcome"] for each in demo["steps"])
-    for wanted in (
-        "key.not_sealed_to_us",
-        "hospital-b asks: Seen in our outpatient clinic",
-        "4 resources: ",
-        "hospital-b read all of general based on a consent",
-        "no: the record is sealed only to the patient and hospital A",
-        "sender.wrong_kind",
-        "erasure.on_hold",
-        "4 of 4 have attested",
-        "no, no disk contains it",
-    ):
-        assert wanted in outcomes
 
 
 def test_output_that_differs_from_the_document_is_detected() -> None:

@@ -21,9 +21,10 @@ import pytest
 
 from node.operator.directory import Directory
 from testnet.plan import free_ports
+from testnet.transcript import Command, Shell
 from tests.network.harness import medlock
 from tests.network.reconfigured import write
-from tests.network.transcript import ROOT, Command, Shell, runbook
+from tests.network.transcript import ROOT, runbook
 from tests.support.certificates import certificate_for
 from tests.support.programs import require_program
 from tests.support.waiting import TIMEOUT_S, until

@@ -1,4 +1,4 @@
-"""A hand-built state for trace tests and benchmarks."""
+"""A hand-built state for trace tests."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
