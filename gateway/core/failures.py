@@ -15,7 +15,6 @@ from msgspec import Meta
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from chain.codec import Codec, Record
-from chain.errors import InvalidMessage
 from chain.types import Unsigned
 from gateway.core.chain import Chain
 from gateway.core.retry import backoff, run_with_retries
@@ -76,16 +75,13 @@ class Failures:
     async def load(self) -> None:
         """Loads the stored block consumer failures on the first call. All are retried immediately,
         because a restart or an upgrade may have fixed the cause."""
-        items = await run_with_retries(self._chain, self._storage.items)
+        failures = await run_with_retries(
+            self._chain, partial(self._storage.values, _STORED.decode)
+        )
         if self._is_loaded:
             return
         self._is_loaded = True
-        for _, raw in items:
-            try:
-                stored = _STORED.decode(raw)
-            except InvalidMessage as error:
-                _LOG.error("cannot decode the stored entry for a failed action: %s", error.code)
-                continue
+        for stored in failures:
             self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:

@@ -22,6 +22,7 @@ from gateway.core.chain import Chain, NoQuorum
 from gateway.core.failures import FailurePosition, Failures
 from gateway.core.retry import backoff, run_with_retries
 from gateway.database import DatabaseProblem
+from gateway.database.cursors import Cursors
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Busy, FollowedAction, FreshBlock
 from node.containment import failing, in_short, is_local
@@ -77,18 +78,6 @@ class BatchConsumer(Protocol):
 
     batch_actions: int
     """The maximum number of actions in a batch of merged blocks. A single block may have more."""
-
-
-class CursorStore(Protocol):
-    """Durable storage for the height of the last block that each consumer has processed."""
-
-    def cursor(self, name: str) -> int:
-        """Returns the last block height that the consumer `name` has processed."""
-        ...
-
-    def advance(self, name: str, height: int) -> None:
-        """Durably records that the consumer `name` has processed all blocks up to `height`."""
-        ...
 
 
 class _ConsumerState:
@@ -167,7 +156,7 @@ class Follower:
     def __init__(
         self,
         chain: Chain,
-        cursors: CursorStore,
+        cursors: Cursors,
         consumers: Sequence[BlockConsumer],
         failures: Failures,
         lag_s: float = 0.0,
@@ -209,7 +198,12 @@ class Follower:
             async with asyncio.TaskGroup() as tasks:
                 for state in self._states:
                     tasks.create_task(self._serve(state), name=f"consumer {state.consumer.name}")
-                tasks.create_task(self._follow(), name="follower")
+                # A consumer that rebuilds its tables must not keep new blocks from the others.
+                recent = max(1, max(stored, default=0) - CHECKPOINT_BLOCKS)
+                current = [each for each in self._states if each.offered >= recent]
+                behind = [each for each in self._states if each.offered < recent]
+                for states in filter(None, (current, behind)):
+                    tasks.create_task(self._follow(states), name="follower")
         finally:
             self._save_cursors(self._unsaved_cursors())
 
@@ -228,8 +222,8 @@ class Follower:
     def _load_cursors(self) -> list[int]:
         return [self._cursors.cursor(state.consumer.name) for state in self._states]
 
-    async def _follow(self) -> None:
-        start = min((state.offered for state in self._states), default=0)
+    async def _follow(self, states: Sequence[_ConsumerState]) -> None:
+        start = min(state.offered for state in states)
         await self._wait_until_caught_up()
         async for height in self._chain.heights(start):
             await self._wait_until_caught_up()
@@ -239,15 +233,15 @@ class Follower:
             else:
                 block = self._blocks.from_memory(fresh)
                 await asyncio.sleep(0)  # Yields to other tasks between blocks.
-            await self._offer(block)
+            await self._offer(block, states)
             if height % CHECKPOINT_BLOCKS == 0:
                 seen = self._unsaved_cursors()
                 await self._chain.in_thread(partial(self._save_cursors, seen))
 
-    async def _offer(self, block: FollowedBlock) -> None:
+    async def _offer(self, block: FollowedBlock, states: Sequence[_ConsumerState]) -> None:
         """Queues each consumer's part of `block`, if the consumer wants it."""
         present = {type(each.action) for each in block.actions}
-        for state in self._states:
+        for state in states:
             if block.height <= state.offered:
                 continue
             kinds = state.consumer.kinds

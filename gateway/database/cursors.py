@@ -1,6 +1,7 @@
 """Stores how far each of the gateway's background tasks (block consumers) has read the chain."""
 
-from gateway.database.database import Database, Rows
+from gateway.database.connection import Rows
+from gateway.database.database import Database
 
 
 def height(rows: Rows, name: str) -> int:
@@ -13,15 +14,10 @@ def advance(rows: Rows, name: str, height: int) -> None:
     """Records, in the database transaction `rows`, that the block consumer `name` has processed
     `height`. A height below the recorded one is ignored."""
     rows.run(
-        "INSERT INTO cursor VALUES (?, ?) ON CONFLICT (name) "
+        "INSERT INTO cursor (name, height) VALUES (?, ?) ON CONFLICT (name) "
         "DO UPDATE SET height = excluded.height WHERE cursor.height < excluded.height",
         (name, height),
     )
-
-
-def rewind(rows: Rows, name: str) -> None:
-    """Resets the block consumer `name` to the first block, in the database transaction `rows`."""
-    rows.run("DELETE FROM cursor WHERE name = ?", (name,))
 
 
 class Cursors:
@@ -38,7 +34,3 @@ class Cursors:
     def advance(self, name: str, height: int) -> None:
         with self._database.writing() as rows:
             advance(rows, name, height)
-
-    def rewind(self, name: str) -> None:
-        with self._database.writing() as rows:
-            rewind(rows, name)

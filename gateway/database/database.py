@@ -4,87 +4,34 @@ import logging
 import secrets
 import threading
 import time
+import zlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any, Final, TypeVar
+
+from msgspec import DecodeError
+from nacl.exceptions import CryptoError
 
 from chain.block import Header
-from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
+from chain.errors import InvalidMessage
+from gateway.database.connection import Connection, Rows
+from gateway.database.errors import DAMAGED_ROW_FIX, DatabaseProblem, StatementError
 from gateway.database.keys import Keys
 from gateway.database.position import SCHEMA, ChainPosition
-from gateway.database.schema import Engine, Schema
+from gateway.database.schema import CORE, Engine, Schema, migrate, recreate
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDLE_READERS_MAX: Final = 8
 WRITER_POLL_S: Final = 0.1
 """How often a waiting writer checks whether the database has failed."""
-_CORE: Final = Schema(
-    "core", 1, ("CREATE TABLE cursor (name {text} PRIMARY KEY, height bigint NOT NULL)",)
-)
+FORMAT: Final = 1
+"""Increment this only for a change that earlier releases cannot ignore. It prevents a rollback."""
+T = TypeVar("T")
 _COUNT_COMMIT: Final = (
     "INSERT INTO medlock VALUES ('commits', 1) "
     "ON CONFLICT (name) DO UPDATE SET value = medlock.value + 1 RETURNING value"
 )
-
-
-class Rows(ABC):
-    """Runs statements in one database transaction. In SQL, `?` is always a placeholder for an
-    argument: a 64-bit integer, a string without NUL, bytes, or None."""
-
-    @abstractmethod
-    def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """Runs a query and returns all of its rows."""
-
-    @abstractmethod
-    def run(self, sql: str, arguments: Sequence[Any] = ()) -> int:
-        """Runs a statement that has no result, and returns the number of rows changed."""
-
-    @abstractmethod
-    def many(self, sql: str, rows: Iterable[Sequence[Any]]) -> None:
-        """Runs a statement once for each argument list in `rows`."""
-
-    def one(self, sql: str, arguments: Sequence[Any] = ()) -> tuple[Any, ...] | None:
-        """Runs a query and returns its first row, or None."""
-        return next(iter(self.all(sql, arguments)), None)
-
-    def value(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
-        """Runs a query and returns the first column of its first row, or None if it has no rows."""
-        row = self.one(sql, arguments)
-        return None if row is None else row[0]
-
-
-class Connection(Rows):
-    """A connection to a database engine. Only one thread may use it at a time."""
-
-    deadline_s: float | None = None
-    """The `time.monotonic` time at which statements are interrupted."""
-    changed = False
-    """Whether the open database transaction has changed a row."""
-
-    @abstractmethod
-    def begin(self, *, writes: bool) -> None:
-        """Starts a database transaction, for writing if `writes`. Writers run one at a time."""
-
-    @abstractmethod
-    def commit(self) -> None:
-        """Commits the open database transaction durably."""
-
-    @abstractmethod
-    def rollback(self) -> None:
-        """Rolls back the open database transaction. Does nothing if none is open."""
-
-    @abstractmethod
-    def close(self) -> None:
-        """Disconnects and rolls back any open transaction."""
-
-    def check_deadline(self) -> None:
-        """Raises `TooCostly` if the time limit given to `Database.reading` has passed."""
-        if self.is_past_deadline():
-            raise TooCostly
-
-    def is_past_deadline(self) -> bool:
-        return self.deadline_s is not None and time.monotonic() >= self.deadline_s
 
 
 class _Open(threading.local):
@@ -105,6 +52,8 @@ class Database(ABC):
         self.keys = keys
         self.problem: DatabaseProblem | None = None
         """The most recent database error, or None once the database has recovered."""
+        self.damaged_tables: frozenset[str] = frozenset()
+        """The tables in which `decode` has found a damaged row."""
         self.is_stopping = False
         """A flag that is set when the node begins to stop, so that waits for the database server
         end early."""
@@ -113,7 +62,7 @@ class Database(ABC):
         self._undos: list[Callable[[], None]] = []
         """The functions that undo database writes that reported an error but may have taken
         effect."""
-        self._schemas = {_CORE.name: _CORE}
+        self._schemas: dict[str, Schema] = {CORE.name: CORE}
         self._prepared = 0
         self._instance: int | None = None
         self._commits = 0
@@ -126,13 +75,14 @@ class Database(ABC):
         self._is_connecting = False
 
     def declare(self, schema: Schema) -> None:
-        """Registers tables to create or check before the next transaction. Does not block."""
+        """Registers tables to create or upgrade before the next transaction. Does not block."""
         known = self._schemas.setdefault(schema.name, schema)
         assert known == schema, "two different schemas have the same name"
 
     def follow(self, header_at: Callable[[int], Header | None], tip: Callable[[], Header]) -> None:
         """Ties the database to the node's chain. From now on, database transactions check that
-        its rows were derived from that chain, and each write also records the chain's tip."""
+        its rows were derived from that chain, and each write also records the chain's tip.
+        Declare all derived schemas before the next transaction, because it drops any others."""
         self.declare(SCHEMA)
         self.position = ChainPosition(header_at, tip)
 
@@ -191,6 +141,22 @@ class Database(ABC):
         finally:
             self._write_lock.release()
 
+    def decode(
+        self, table: str, parse: Callable[[Any], T], stored: Any, *context: bytes | str
+    ) -> T | None:
+        """Parses a value from `table`, after decrypting it if it was sealed with a `context`.
+
+        If the value is damaged, reports that and returns None. The caller continues without the
+        row, or raises `DamagedRow` if that would make its answer wrong.
+        """
+        try:
+            return parse(self.keys.open(stored, *context) if context else stored)
+        except (CryptoError, InvalidMessage, DecodeError, TypeError, ValueError, zlib.error):
+            if table not in self.damaged_tables:
+                self.damaged_tables |= {table}
+                _LOG.error("cannot decode a row of the table %s: %s", table, DAMAGED_ROW_FIX)
+            return None
+
     @abstractmethod
     def purge(self) -> None:
         """Wipes deleted rows from the disk, if possible. Call it outside a database transaction."""
@@ -247,30 +213,25 @@ class Database(ABC):
             schemas = tuple(self._schemas.values())
             try:
                 with self._transaction(writes=True) as rows:
-                    instance = self._create(rows, schemas)
+                    instance = self._upgrade(rows, schemas)
             except StatementError as error:
                 raise DatabaseProblem("database.foreign") from error
             self._instance, self._prepared = instance, len(schemas)
 
-    def _create(self, rows: Rows, schemas: Sequence[Schema]) -> int:
-        """Creates the missing tables of `schemas` in the database transaction `rows`. Returns the
-        random number that identifies this database."""
+    def _upgrade(self, rows: Rows, schemas: Sequence[Schema]) -> int:
+        """Creates or upgrades the tables of `schemas` in the database transaction `rows`. Returns
+        the random number that identifies this database."""
         rows.run("CREATE TABLE IF NOT EXISTS medlock (name text PRIMARY KEY, value bigint)")
         stored = rows.all("SELECT name, value FROM medlock")
         found: dict[str, int] = {row[0]: row[1] for row in stored}
         new = {"key check": self.keys.number("key check"), "instance": secrets.randbits(63)}
         if found and found.get("key check") != new["key check"]:
             raise DatabaseProblem("database.wrong_key")
-        for schema in schemas:
-            version = found.get(schema.name, schema.version)
-            if version != schema.version:
-                is_later = version > schema.version
-                raise DatabaseProblem("database.too_new" if is_later else "database.too_old")
-        for schema in schemas:
-            if schema.name not in found:
-                new[schema.name] = schema.version
-                for statement in schema.statements_for(self.engine):
-                    rows.run(statement)
+        new["format"] = FORMAT
+        if found and (version := found.get("format", 0)) != FORMAT:
+            raise DatabaseProblem("database.too_new" if version > FORMAT else "database.too_old")
+        migrate(rows, self.engine, schemas, found)
+        recreate(rows, self.engine, schemas, drop_others=self.position is not None)
         rows.many("INSERT INTO medlock VALUES (?, ?) ON CONFLICT DO NOTHING", new.items())
         return (new | found)["instance"]
 

@@ -1,14 +1,15 @@
 """An encrypted key-value map of opaque bytes, stored in the gateway's database."""
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from gateway.database.database import Database
-from gateway.database.schema import Schema
+from gateway.database.schema import Primary
 
-SCHEMA: Final = Schema(
+T = TypeVar("T")
+SCHEMA: Final = Primary(
     "items",
-    1,
     (
         """CREATE TABLE item (number {id}, namespace {text} NOT NULL, tag {bytes} NOT NULL,
             sealed {bytes} NOT NULL, UNIQUE (namespace, tag))""",
@@ -17,7 +18,8 @@ SCHEMA: Final = Schema(
 
 
 class EncryptedMap:
-    """An encrypted, thread-safe map in the database. Methods block and raise `DatabaseProblem`."""
+    """An encrypted, thread-safe map in the database. Methods block and raise `DatabaseProblem`.
+    Reads skip damaged entries, which stay stored until they are replaced or removed."""
 
     def __init__(self, database: Database, namespace: str) -> None:
         """Opens the map called `namespace` in `database`. Does not block."""
@@ -29,13 +31,20 @@ class EncryptedMap:
         place = self._row_key(name)
         with self._database.reading() as rows:
             row = rows.one("SELECT tag, sealed FROM item WHERE namespace = ? AND tag = ?", place)
-            return None if row is None else self._opened(place[1], row[1])[1]
+        pair = None if row is None else self._opened(place[1], row[1])
+        return None if pair is None else pair[1]
 
     def items(self) -> list[tuple[bytes, bytes]]:
         """Returns all (key, value) pairs in insertion order."""
         with self._database.reading() as rows:
             query = "SELECT tag, sealed FROM item WHERE namespace = ? ORDER BY number"
-            return [self._opened(*row) for row in rows.all(query, (self._namespace,))]
+            found = rows.all(query, (self._namespace,))
+        return [pair for row in found if (pair := self._opened(*row))]
+
+    def values(self, parse: Callable[[bytes], T]) -> list[T]:
+        """Returns all values that `parse` can decode, in insertion order."""
+        parsed = (self._database.decode("item", parse, raw) for _, raw in self.items())
+        return [each for each in parsed if each is not None]
 
     def __len__(self) -> int:
         with self._database.reading() as rows:
@@ -48,7 +57,8 @@ class EncryptedMap:
         sealed = self._database.keys.seal(len(name).to_bytes(4) + name + content, "item", *place)
         with self._database.writing() as rows:
             rows.run(
-                "INSERT INTO item VALUES ((SELECT coalesce(max(number), 0) + 1 FROM item), ?, ?, ?)"
+                "INSERT INTO item (number, namespace, tag, sealed)"
+                " VALUES ((SELECT coalesce(max(number), 0) + 1 FROM item), ?, ?, ?)"
                 " ON CONFLICT (namespace, tag) DO UPDATE SET sealed = excluded.sealed",
                 (*place, sealed),
             )
@@ -71,7 +81,9 @@ class EncryptedMap:
     def _row_key(self, name: bytes) -> tuple[str, bytes]:
         return self._namespace, self._database.keys.tag("item", self._namespace, name)
 
-    def _opened(self, tag: bytes, sealed: bytes) -> tuple[bytes, bytes]:
-        plain = self._database.keys.open(sealed, "item", self._namespace, tag)
+    def _opened(self, tag: bytes, sealed: bytes) -> tuple[bytes, bytes] | None:
+        plain = self._database.decode("item", bytes, sealed, "item", self._namespace, tag)
+        if plain is None:
+            return None
         end = 4 + int.from_bytes(plain[:4])
         return plain[4:end], plain[end:]

@@ -3,7 +3,8 @@
 from pathlib import Path
 from typing import Final
 
-from gateway.database.database import Connection, Database
+from gateway.database.connection import Connection
+from gateway.database.database import Database
 from gateway.database.errors import DatabaseProblem
 from gateway.database.keys import Keys
 from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase

@@ -6,6 +6,7 @@ from chain.errors import Kind, MedlockError
 from node.backend import Busy
 
 _REBUILD: Final = "rebuild the database from the chain (docs/gateway.md#rebuild-the-database)"
+DAMAGED_ROW_FIX: Final = 'see "Repair a damaged row" in docs/gateway.md'
 PROBLEMS: Final = {
     "database.unreachable": (
         "cannot be reached or does not respond",
@@ -48,10 +49,10 @@ PROBLEMS: Final = {
         ),
     ),
     "database.too_new": (
-        "was written by a newer version of Medlock",
+        "was written by a newer version of Medlock, in a format that this one cannot use",
         f"run that version, or {_REBUILD}",
     ),
-    "database.too_old": ("was written by an older version of Medlock", _REBUILD),
+    "database.too_old": ("was written by a development version of Medlock", _REBUILD),
     "database.not_encrypted": (
         "would not be encrypted",
         "uninstall apsw, reinstall apsw-sqlite3mc, delete gateway/gateway.db, and restart the node",
@@ -73,6 +74,14 @@ class DatabaseProblem(Busy):
         description, self.fix = PROBLEMS[code]
         self.description = f"the gateway's database {description}"
         super().__init__(code, f"{self.description}: {self.fix}", retry_after_s=5)
+
+
+class DamagedRow(Busy):
+    """Raised when a request needs a row that cannot be decoded. Other requests keep working."""
+
+    def __init__(self, table: str) -> None:
+        cause = f"the gateway cannot decode a row of its table {table}"
+        super().__init__("gateway.damaged_row", f"{cause}: {DAMAGED_ROW_FIX}", retry_after_s=60)
 
 
 class TooCostly(MedlockError):  # noqa: N818 - names the condition

@@ -5,9 +5,6 @@ from hashlib import blake2b
 from typing import Final
 
 from nacl import bindings
-from nacl.exceptions import CryptoError
-
-from gateway.database.errors import DatabaseProblem
 
 SECRET_BYTES: Final = 32
 _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
@@ -53,14 +50,11 @@ class Keys:
         )
 
     def open(self, sealed: bytes, *context: bytes | str) -> bytes:
-        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered, or if the further
+        """Decrypts `sealed`. Raises `CryptoError` if it was altered, or if the further
         arguments, which identify its database row, differ from those given to `seal`."""
-        try:
-            return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
-                sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing
-            )
-        except (CryptoError, ValueError):
-            raise DatabaseProblem("database.damaged") from None
+        return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
+            sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing
+        )
 
 
 def _joined(parts: tuple[bytes | str, ...]) -> bytes:

@@ -5,19 +5,16 @@ earlier ones, so comparing that one block's hash with the node's chain checks th
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chain.block import Header
+from gateway.database.connection import Rows
 from gateway.database.errors import DatabaseProblem
-from gateway.database.schema import Schema
+from gateway.database.schema import Primary
 from storage.protocols import Position
 
-if TYPE_CHECKING:
-    from gateway.database.database import Rows
-
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "position",
-    1,
     ("CREATE TABLE chain_position (id {id}, height bigint NOT NULL, block_hash {bytes} NOT NULL)",),
 )
 
@@ -35,7 +32,7 @@ class ChainPosition:
         self.is_caught_up = False
         """Whether the node's peers have no further blocks."""
 
-    def verify(self, rows: "Rows") -> None:
+    def verify(self, rows: Rows) -> None:
         """Raises `DatabaseProblem` unless the block that the database last recorded is on this
         node's chain. `rows` is an open database transaction."""
         position = Position(*rows.one("SELECT height, block_hash FROM chain_position") or ())
@@ -47,12 +44,13 @@ class ChainPosition:
             raise DatabaseProblem("database.other_history")
         self.is_verified = True
 
-    def advance(self, rows: "Rows") -> None:
+    def advance(self, rows: Rows) -> None:
         """Records the chain's tip for `verify`. Call it at the end of each write transaction."""
         if self.is_verified:
             tip = self._tip()
             rows.run(
-                "INSERT INTO chain_position VALUES (1, ?, ?) ON CONFLICT (id) DO UPDATE "
+                "INSERT INTO chain_position (id, height, block_hash) VALUES (1, ?, ?) "
+                "ON CONFLICT (id) DO UPDATE "
                 "SET height = excluded.height, block_hash = excluded.block_hash "
                 "WHERE chain_position.height < excluded.height",
                 (tip.height, tip.hash),

@@ -10,7 +10,7 @@ import psycopg
 from psycopg.abc import PQGen
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from gateway.database.database import Connection
+from gateway.database.connection import Connection
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 
 T = TypeVar("T")

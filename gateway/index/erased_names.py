@@ -7,7 +7,8 @@ stored, so the table reveals nothing that the chain does not.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from gateway.database import Rows, Schema
+from gateway.database import Derived, Rows
+from gateway.index.search.tables import CURSORS
 from ledger.access import patient_queries
 from ledger.access.decision import target_of
 from ledger.ids import SUFFIX_BYTES, owner_of
@@ -15,10 +16,11 @@ from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.care import ERASED_RECORD
 from ledger.state import DecodedState
 
-SCHEMA: Final = Schema(
+SCHEMA: Final = Derived(
     "erased_names",
     1,
     ("CREATE TABLE erased_names (suffix {bytes} PRIMARY KEY, patient bigint) {clustered}",),
+    cursors=CURSORS,
 )
 
 

@@ -15,6 +15,7 @@ from datetime import UTC, tzinfo
 from functools import cache, partial
 from itertools import islice
 from typing import Final
+from zlib import crc32
 
 from msgspec.structs import replace
 
@@ -24,7 +25,6 @@ from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
-from gateway.core.index_status import FIRST_LIVE
 from gateway.core.turns import Claims, Turns
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
@@ -32,16 +32,18 @@ from gateway.fhir.identity import RECORD_BYTES, to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.names import source_of
 from gateway.fhir.ownership import SHAREABLE_TYPES
+from gateway.fhir.r4 import TEXT
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
-from gateway.fhir.search.parameters import TABLE_EDITION, parameters_of
-from gateway.fhir.search.ranges import zone_edition
-from gateway.index import erased_names
+from gateway.fhir.search.parameters import parameters_of
+from gateway.fhir.search.ranges import zone_fingerprint
+from gateway.index import erased_names, visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
 from gateway.index.search.search import SEARCH_S_MAX
+from gateway.index.search.tables import CURSOR
 from gateway.index.visibility import Visibility
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
@@ -69,7 +71,6 @@ BATCH_BYTES: Final = 1 << 20
 times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
-CURSOR: Final = "records"
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
 
@@ -127,9 +128,10 @@ class RecordIndex:
         self._contents = Contents(chain.attachments, chain.network.chain_id)
         self._database = vault.database
         self.persons = Persons(self._database, chain.owner)
-        self._index = Index(self._database, chain.owner)
+        # Rows depend on HL7's search parameters, and have local dates and permission groups.
+        inputs = crc32(TEXT), zone_fingerprint(time_zone), visibility.SCHEMA.fingerprint
+        self._index = Index(self._database, chain.owner, inputs=inputs)
         self._database.declare(erased_names.SCHEMA)
-        self._is_prepared = False
         self.visibility = Visibility(
             self._database,
             chain,
@@ -145,40 +147,8 @@ class RecordIndex:
         self.names = Claims()
         """The locks on the client-assigned ids that are being created."""
 
-    def _prepare(self) -> None:
-        """Clears the index if it was built with different indexing rules or another time zone."""
-        if self._is_prepared:
-            return
-        edition = f"{TABLE_EDITION} {zone_edition(self._time_zone)}"
-        with self._database.writing() as rows:
-            if self._index.edition(rows) != edition:
-                self._index.clear(rows, edition)
-                cursors.rewind(rows, CURSOR)
-                cursors.rewind(rows, FIRST_LIVE)
-        self._is_prepared = True
-
-    @contextmanager
-    def _reading(self) -> Iterator[Rows]:
-        self._prepare()
-        with self._database.reading() as rows:
-            yield rows
-
-    @contextmanager
-    def _writing(self) -> Iterator[Rows]:
-        self._prepare()
-        with self._database.writing() as rows:
-            yield rows
-
-    def cursor(self, name: str) -> int:
-        with self._reading() as rows:
-            return cursors.height(rows, name)
-
-    def advance(self, name: str, height: int) -> None:
-        with self._writing() as rows:
-            cursors.advance(rows, name, height)
-
     def __len__(self) -> int:
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return self._index.count(rows)
 
     # Queries.
@@ -190,7 +160,6 @@ class RecordIndex:
         """Yields the view of the index that `requester` has at the current tip. `only` limits
         patients' records to those (owner, category, author) groups. Raises `Busy` if the gateway is
         still applying earlier consent changes."""
-        self._prepare()
         tip_ms = self._chain.tip().timestamp_ms
         with (
             self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
@@ -202,7 +171,7 @@ class RecordIndex:
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Maps each of `records` that is indexed to its type and version. Checks no permissions."""
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return self._index.known(rows, records)
 
     def type_of(self, record: bytes) -> str | None:
@@ -213,18 +182,18 @@ class RecordIndex:
     def with_suffix(self, suffixes: Sequence[bytes]) -> list[bytes]:
         """Returns the indexed record IDs that end with one of `suffixes`, which are hashes of
         client-assigned ids. Does not check permissions."""
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return self._index.with_suffix(rows, suffixes)
 
     def own_patients(self) -> list[bytes]:
         """Returns the IDs of this organization's Patient records, without checking permissions."""
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return self._index.own_patients(rows)
 
     def erased_among(self, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
         """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps
         each one found to True if all of the patient's data was erased, and otherwise to False."""
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return erased_names.among(rows, suffixes)
 
     def own_with_identifier(
@@ -236,7 +205,7 @@ class RecordIndex:
         identifier = identifier_token(resource_type, system, value)
         if identifier is None:
             raise InvalidMessage("hl7v2.too_large", "identifier", "an identifier is too long")
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return self._index.with_identifier(rows, resource_type, identifier, owner)
 
     async def open_own(
@@ -278,7 +247,7 @@ class RecordIndex:
     def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
         """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
         Does not check permissions."""
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return {
                 record: self._index.entry(rows, known.id)
                 for record, known in self._index.known(rows, records).items()
@@ -289,7 +258,7 @@ class RecordIndex:
         """Returns the index entries of one resource type that this organization wrote about
         `patients`, without checking permissions."""
         own = self._chain.owner
-        with self._reading() as rows:
+        with self._database.reading() as rows:
             return [
                 entry
                 for each in patients
@@ -314,7 +283,7 @@ class RecordIndex:
                 (each, _listing(state, each, members[each.author], extractor)) for each in items
             ]
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
-        with self._writing() as rows, self._chain.snapshot() as state:
+        with self._database.writing() as rows, self._chain.snapshot() as state:
             current = [each for each in extracted if _is_current(state, each[0])]
             listings = [listing for _, listing in current]
             groups = self.visibility.groups(rows, {each.group for each in listings})
@@ -374,7 +343,7 @@ class RecordIndex:
     ) -> None:
         """Deletes the index rows and demographics of `record`. If that is None, deletes those of
         `category` or, if that is None too, of `owner`, together with the keys in the vault."""
-        with self._writing() as rows:
+        with self._database.writing() as rows:
             with self._chain.snapshot() as state:
                 keys = state.scan(RECORD.prefix + (record or owner))
                 self._note_erased(state, (key[-RECORD_BYTES:] for key, _ in keys))
@@ -398,7 +367,7 @@ class RecordIndex:
             and entry.organization == self._chain.member
         ]
         if erased:
-            with self._writing() as rows:
+            with self._database.writing() as rows:
                 erased_names.remember(rows, state, erased)
 
     @asynccontextmanager

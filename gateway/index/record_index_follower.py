@@ -11,7 +11,8 @@ from typing import Final, TypeAlias
 
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock, wait_until
-from gateway.index.record_index import CURSOR, RecordIndex
+from gateway.index.record_index import RecordIndex
+from gateway.index.search.tables import CURSOR
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of

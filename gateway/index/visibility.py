@@ -28,7 +28,7 @@ from gateway.core.follower import (
     BlockReader,
 )
 from gateway.core.retry import backoff
-from gateway.database import Database, Rows, Schema, cursors
+from gateway.database import Database, Derived, Rows, cursors
 from gateway.index.search.stamps import stamp_groups, stamp_row
 from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records.permissions import Requester
@@ -58,7 +58,8 @@ from ledger.state import DecodedState
 from node.backend import Busy
 from node.containment import in_short, is_local
 
-SCHEMA: Final = Schema(
+CURSOR: Final = "permissions"
+SCHEMA: Final = Derived(
     "permissions",
     1,
     (
@@ -90,6 +91,7 @@ SCHEMA: Final = Schema(
         # Records that were erased or moved on the chain but are still in the search index.
         "CREATE TABLE withheld (record {bytes}, owner {bytes}, PRIMARY KEY (record)) {clustered}",
     ),
+    cursors=(CURSOR,),
 )
 
 AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]]]] = (
@@ -224,7 +226,7 @@ class Visibility:
     never overwrites a newer one.
     """
 
-    name = "permissions"
+    name = CURSOR
 
     def __init__(
         self,

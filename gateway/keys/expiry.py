@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from client.crypto.category import CategoryName
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import FollowedBlock
-from gateway.database import Database, Schema
+from gateway.database import Database, Primary
 from gateway.keys.rights import current_name, next_end_ms
 from ledger.actions import Action
 from ledger.ids import OWNER_BYTES
@@ -20,9 +20,8 @@ from node.backend import Busy
 from node.containment import failing
 
 PAGE_ENDS: Final = 256
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "expiry",
-    1,
     (
         # `height` is the block assigned to handle the expiry, or 0 until then. If that fails, only
         # that block is retried, and later blocks are unaffected.
@@ -110,8 +109,8 @@ class ConsentExpiry:
                 "ORDER BY at_ms, category LIMIT ? OFFSET ?",
                 (height, PAGE_ENDS, failed),
             ):
-                plain = self._database.keys.open(sealed, *tags)
-                found.append(ConsentEnd(at_ms, plain[:OWNER_BYTES], plain[OWNER_BYTES:]))
+                if plain := self._database.decode("consent_end", bytes, sealed, *tags):
+                    found.append(ConsentEnd(at_ms, plain[:OWNER_BYTES], plain[OWNER_BYTES:]))
             return found
 
     def _tags(self, owner: bytes, category: bytes) -> tuple[bytes, bytes]:
@@ -145,7 +144,8 @@ class ConsentExpiry:
                     continue
                 tags = self._tags(owner, category)
                 rows.run(
-                    "INSERT INTO consent_end VALUES (?, ?, ?, 0, ?) ON CONFLICT DO NOTHING",
+                    "INSERT INTO consent_end (owner, category, at_ms, height, sealed) "
+                    "VALUES (?, ?, ?, 0, ?) ON CONFLICT DO NOTHING",
                     (*tags, at_ms, self._database.keys.seal(owner + category, *tags)),
                 )
                 if self._soonest_ms is None or at_ms < self._soonest_ms:

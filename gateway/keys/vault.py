@@ -1,7 +1,7 @@
 """The vault, which stores category keys.
 
-Rows are encrypted before they reach the database and are looked up by keyed hashes. All of this
-data can be recovered from the chain.
+Rows are encrypted before they reach the database and are looked up by keyed hashes. The chain can
+restore the keys, but not always which category is the general one.
 """
 
 from collections.abc import Callable
@@ -14,9 +14,10 @@ from client.crypto.sealing import Random
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import limits_of, lock, unlock
-from gateway.database import Database, Rows, Schema
+from gateway.database import Database, Primary, Rows
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
+from gateway.database.errors import DamagedRow
 from gateway.database.keys import SECRET_BYTES
 from ledger.ids import EVENT_CATEGORY, derived_categories
 from node.operator.directory import SALVAGE_FILE
@@ -24,9 +25,8 @@ from node.operator.errors import InsecurePermissions, KeysUnavailable, ObsoleteS
 from node.operator.keys import SERVICE_WALLET
 
 GATEWAY_FOLDER: Final = "gateway"
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "vault",
-    1,
     (
         # `general` is 1 if the key may belong to the owner's general category.
         """CREATE TABLE category_key (number {id}, tag {bytes} NOT NULL UNIQUE,
@@ -61,7 +61,10 @@ class Vault(Cursors):
         self._author = author
 
     def category_key(self, name: CategoryName) -> CategoryKey | None:
-        found = self._category_keys("tag = ?", self._key_tag(name))
+        try:
+            found = self._category_keys("tag = ?", self._key_tag(name))
+        except DamagedRow:
+            return None  # The keyring then replaces the row with the key on the chain.
         return next((key for key in found if key.name == name), None)
 
     def current_key(
@@ -102,7 +105,7 @@ class Vault(Cursors):
         name, tag = key.name, self._key_tag(key.name)
         sealed = self._keys.seal(_KEY.encode(key), "key", tag)
         rows.run(
-            "INSERT INTO category_key "
+            "INSERT INTO category_key (number, tag, owner, category, general, sealed) "
             "VALUES ((SELECT coalesce(max(number), 0) + 1 FROM category_key), ?, ?, ?, ?, ?) "
             "ON CONFLICT (tag) DO UPDATE "
             "SET sealed = excluded.sealed, general = category_key.general | excluded.general",
@@ -119,7 +122,13 @@ class Vault(Cursors):
         sql = f"SELECT tag, sealed FROM category_key WHERE {condition} ORDER BY number"  # noqa: S608 - our own text
         with self.database.reading() as rows:
             found = rows.all(sql, tags)
-            return [_KEY.decode(self._keys.open(sealed, "key", tag)) for tag, sealed in found]
+        keys = []
+        for tag, sealed in found:
+            key = self.database.decode("category_key", _KEY.decode, sealed, "key", tag)
+            if key is None:
+                raise DamagedRow("category_key")
+            keys.append(key)
+        return keys
 
     def _key_tag(self, name: CategoryName) -> bytes:
         return self._tag(name.owner, name.category, name.author, str(name.epoch))

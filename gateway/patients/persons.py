@@ -10,14 +10,14 @@ from typing import Final
 from chain.codec import Codec
 from chain.types import CategoryId, RecordId
 from client.redacted import Redacted
-from gateway.database import Database, Schema
+from gateway.database import Database, Primary
+from gateway.database.errors import DamagedRow
 from gateway.fhir.demographics import Demographics, changes
 from ledger.ids import owner_of
 from ledger.schema.fields import Version
 
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "persons",
-    1,
     (
         """CREATE TABLE person (tag {bytes} PRIMARY KEY, owner {bytes} NOT NULL,
             category {bytes} NOT NULL, sealed {bytes} NOT NULL)""",
@@ -86,7 +86,12 @@ class Persons:
             return
         owner, tag = owner_of(record), self._tag(record)
         with self._database.writing() as rows:
-            if (known := self.entry(record)) is not None:
+            try:
+                known = self.entry(record)
+            except DamagedRow:
+                known = None
+                self.forget(owner, record=record)
+            if known is not None:
                 if known.version > version:
                     return
                 self.forget(owner, record=record)
@@ -100,14 +105,14 @@ class Persons:
             entry = PatientEntry(record, version, category, is_ours, person, corrections)
             sealed = self._keys.seal(_ENTRY.encode(entry), "person", tag)
             row = (tag, self._tag(owner), self._tag(owner, category), sealed)
-            rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
+            rows.run("INSERT INTO person (tag, owner, category, sealed) VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
                 terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
                 terms |= {(_RETIRED, self._term(each), tag) for each in person.former}
                 terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
                 if corrections:
                     terms.add((_CORRECTED, self._term(""), tag))
-                rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
+                rows.many("INSERT INTO person_term (kind, term, tag) VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
         """Returns the stored demographics of a Patient record by any author, or None."""
@@ -193,7 +198,10 @@ class Persons:
         return sorted(found, key=lambda each: each.record)
 
     def _decrypt(self, tag: bytes, sealed: bytes) -> PatientEntry:
-        return _ENTRY.decode(self._keys.open(sealed, "person", tag))
+        entry = self._database.decode("person", _ENTRY.decode, sealed, "person", tag)
+        if entry is None:
+            raise DamagedRow("person")  # Skipping the row could register the patient twice.
+        return entry
 
     def _term(self, text: str) -> bytes:
         return self._keys.tag("person", text)

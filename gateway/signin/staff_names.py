@@ -54,7 +54,9 @@ class StaffNames:
 
     def current(self) -> Mapping[bytes, str]:
         """Returns all known staff names by principal ID. Blocking."""
-        names = {principal: name.decode() for principal, name in self._signed_in.items()}
+        names = {
+            principal: name.decode(errors="replace") for principal, name in self._signed_in.items()
+        }
         apps = {principal: app.name for principal, app in self._apps().items()}
         return {**names, **self._file.current(), **apps}
 
@@ -65,7 +67,7 @@ class StaffNames:
         if (name := self._file.current().get(principal)) is not None:
             return name
         raw = self._signed_in.get(principal)
-        return None if raw is None else raw.decode()
+        return None if raw is None else raw.decode(errors="replace")
 
     def keep(self, principal: bytes, name: str) -> None:
         """Stores a name supplied by the identity provider. Blocking."""

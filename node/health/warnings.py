@@ -29,6 +29,7 @@ WarningCode = Literal[
     "gateway.service_key",
     "gateway.webhook",
     "gateway.subscriptions",
+    "gateway.damaged_row",
     "gateway.old_database",
     "gateway.superseded",
 ]

@@ -252,3 +252,22 @@ async def test_request_for_an_unrelated_block_does_not_wait_for_a_later_one(
         await async_until(lambda: follower._states[0].offered == harness.height())
         held.set()
         await async_until(lambda: follower.heights() == {"listener": needed})
+
+
+async def test_rebuilding_consumer_does_not_hold_up_the_others(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Stuck(Listener):
+        async def consume(self, _block: object) -> None:
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr("gateway.core.follower.QUEUED_BLOCKS_MAX", 1)
+    await harness.register()
+    for _ in range(3):
+        await harness.grant()
+    current, rebuilding = Listener(), Stuck()
+    rebuilding.name = "rebuilding"
+    harness.a.vault.advance(current.name, harness.height())
+    async with following(harness, current, rebuilding):
+        await harness.grant()
+        await async_until(lambda: len(current.seen) == 1)

@@ -18,8 +18,9 @@ from urllib.parse import quote
 
 import pytest
 
-from gateway.database import Database, Keys, Schema
+from gateway.database import Database, Keys
 from gateway.database.engines import PostgresqlDatabase, open_database
+from gateway.database.schema import Schema
 from gateway.database.sqlite import SqliteDatabase, in_memory
 from tests.support.programs import require_program
 from tests.support.waiting import TIMEOUT_S, until
@@ -205,6 +206,14 @@ def _empty_file(schemas: tuple[Schema, ...], _encryption: object) -> bytes:
                 database.declare(schema)
             database.ping()
         return database.path.read_bytes()
+
+
+def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
+    asked = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
+    if database.engine == "sqlite":
+        asked = "SELECT name FROM sqlite_schema WHERE type = 'table'"
+    with database.reading() as rows:
+        return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
 
 
 def leave_unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,8 @@ from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-from gateway.database import Database, Rows, Schema
+from gateway.core.index_status import EVENTS_FIRST_LIVE
+from gateway.database import Database, Derived, Rows
 from gateway.epcis.model.criteria import Term
 from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
@@ -37,7 +38,8 @@ _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
 
-SCHEMA: Final = Schema(
+CURSOR: Final = "events"
+SCHEMA: Final = Derived(
     "events",
     1,
     (
@@ -57,6 +59,7 @@ SCHEMA: Final = Schema(
         "CREATE TABLE event_cursor (seen bigint NOT NULL, indexed bigint NOT NULL)",
         "INSERT INTO event_cursor VALUES (0, 0)",
     ),
+    cursors=(CURSOR, EVENTS_FIRST_LIVE),
 )
 
 
@@ -188,7 +191,7 @@ class EventIndex:
                 "ORDER BY 1 LIMIT ? OFFSET ?",
                 (facet, skipped + count_max, *map(str.encode, standard), count_max, skipped),
             )
-        return [written.decode() for (written,) in found]
+        return [written.decode(errors="replace") for (written,) in found]
 
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER

@@ -18,7 +18,7 @@ from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.database import DatabaseProblem
 from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
-from gateway.epcis.service.event_index import TERMS_MAX, EventIndex, Listing, Progress
+from gateway.epcis.service.event_index import CURSOR, TERMS_MAX, EventIndex, Listing, Progress
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
 from node.backend import Busy
@@ -36,7 +36,7 @@ contradicts its entry."""
 class EventIndexer(BlockConsumer):
     """Adds the events in new blocks to the event index. Its coroutines raise `DatabaseProblem`."""
 
-    name = "events"
+    name = CURSOR
     kinds: frozenset[type[Action]] = frozenset({SupplyCapture})
 
     def __init__(

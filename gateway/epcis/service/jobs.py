@@ -10,7 +10,7 @@ from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
 from client.epcis.planning import PlannedEvent
 from client.fhir_json import Number, Value
 from client.redacted import Redacted
-from gateway.database import Database, Schema
+from gateway.database import Database, Primary
 from gateway.epcis.model.documents import instant
 from gateway.epcis.problem import EXCEPTION
 
@@ -25,9 +25,8 @@ JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 JOBS_KEPT_MAX: Final = 10_000
 """Maximum number of finished capture jobs kept. The caller with the most jobs loses their oldest
 first."""
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "capture jobs",
-    1,
     (
         (
             "CREATE TABLE capture_job (number {id}, id {bytes} NOT NULL UNIQUE, "
@@ -125,6 +124,16 @@ class Job(Redacted, frozen=True):
 
 
 JOB: Final = Codec[Job](Job, name="capture_job", bytes_max=JOB_BYTES_MAX)
+_DAMAGED: Final = JobError(
+    "ImplementationException",
+    "gateway.damaged_row",
+    "The stored job is damaged",
+    "the gateway cannot decode this job, so it does not know which events were captured",
+    status=500,
+    index=None,
+    field="",
+    fix="query the events, and capture the missing ones again",
+)
 
 
 class JobStore:
@@ -152,7 +161,7 @@ class JobStore:
         sealed = self._keys.seal(JOB.encode(job), _CONTEXT, job.id, caller)
         with self._database.writing() as rows:
             rows.run(
-                "INSERT INTO capture_job VALUES "
+                "INSERT INTO capture_job (number, id, caller, created_ms, running, sealed) VALUES "
                 "((SELECT coalesce(max(number), 0) + 1 FROM capture_job), ?, ?, ?, ?, ?) "
                 "ON CONFLICT (id) DO UPDATE "
                 "SET running = excluded.running, sealed = excluded.sealed",
@@ -169,26 +178,32 @@ class JobStore:
 
     def running(self) -> list[Job]:
         """Returns the unfinished capture jobs in the order in which they were accepted."""
-        return self._select("running = 1 ORDER BY number + 0")
+        return [it for it in self._select(b"", "running = 1 ORDER BY number + 0") if it.running]
 
     def get(self, caller: bytes, name: bytes) -> Job | None:
         """Returns the capture job with the ID `name`, or None if `caller` has no such job."""
-        return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
+        found = self._select(
+            caller, "id = ? AND caller = ?", name, self._keys.tag(_CONTEXT, caller)
+        )
+        return next(iter(found), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
         """Returns a page of the caller's capture jobs, newest first. `after` is the (creation time,
         ID) of the last job on the previous page, or None for the first page."""
         return self._select(
+            caller,
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),
             *(after or (1 << 62, b"")),
             count_max,
         )
 
-    def _select(self, where: str, *arguments: bytes | int) -> list[Job]:
-        sql = f"SELECT sealed, id, caller FROM capture_job WHERE {where}"  # noqa: S608 - constant
+    def _select(self, caller: bytes, where: str, *arguments: bytes | int) -> list[Job]:
+        """Returns the matching jobs. A damaged one becomes a failed job of `caller`."""
+        sql = f"SELECT sealed, id, caller, created_ms FROM capture_job WHERE {where}"  # noqa: S608 - constant
         with self._database.reading() as rows:
             return [
-                JOB.decode(self._keys.open(sealed, _CONTEXT, *place))
-                for sealed, *place in rows.all(sql, arguments)
+                self._database.decode("capture_job", JOB.decode, sealed, _CONTEXT, name, tag)
+                or Job(name, caller, at_ms, at_ms, "proceed", (), 0, (_DAMAGED,))
+                for sealed, name, tag, at_ms in rows.all(sql, arguments)
             ]

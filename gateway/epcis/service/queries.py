@@ -32,13 +32,16 @@ class Queries:
         self._storage = storage
         self._queries: dict[str, NamedQuery] = {}
         self._changing = Turns()
+        self.has_damaged = False
+        """Whether a stored query could not be loaded."""
 
     async def load(self) -> None:
         """Loads the stored queries. Must be called before any other method."""
-        stored = await self._chain.in_thread(
-            lambda: [NAMED_QUERY.decode(raw) for _, raw in self._storage.items()]
+        stored, count = await self._chain.in_thread(
+            lambda: (self._storage.values(NAMED_QUERY.decode), len(self._storage))
         )
         self._queries = {each.name: each for each in stored}
+        self.has_damaged = len(stored) < count
 
     def usage(self) -> Usage:
         return self._quota().usage("named queries", Producer.CALLERS)

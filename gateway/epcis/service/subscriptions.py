@@ -115,11 +115,12 @@ class Subscriptions:
 
     async def load(self) -> None:
         """Loads the stored subscriptions. Call it once, right after loading the queries."""
-        stored = await self._chain.in_thread(self._storage.items)
-        subscriptions = [SUBSCRIPTION.decode(raw) for _, raw in stored]
+        subscriptions = await self._chain.in_thread(
+            partial(self._storage.values, SUBSCRIPTION.decode)
+        )
         for each in subscriptions:
             # A write reported as failed may have been committed and outlived its query.
-            if self._queries.find(each.query) is None:
+            if self._queries.find(each.query) is None and not self._queries.has_damaged:
                 await self.delete(each)
         for each in subscriptions:
             if self._queries.find(each.query) is not None:
@@ -307,7 +308,8 @@ class Subscriptions:
             if query is None:
                 return
             wanted = query.query(self._queries.this_year()).since(subscription.initial_ms)
-            bound = self._indexer.progress.settled
+            # While the event index is rebuilt, it is behind what was already sent.
+            bound = await self._indexer.wait_until_settled_past(subscription.sent - 1)
             page = await self._events.next_for_subscriber(
                 subscription.caller, wanted, subscription.sent, bound, maximum
             )

@@ -30,7 +30,6 @@ class Entry(Record, frozen=True, gc=False):
     the records that the resource refers to, even in elements without a search parameter.
     """
 
-    edition: int
     type: str
     own_id: str
     tokens: dict[str, tuple[Token, ...]]

@@ -25,7 +25,6 @@ from gateway.fhir.search.entry import (
     Token,
 )
 from gateway.fhir.search.parameters import (
-    TABLE_EDITION,
     Parameter,
     code_first,
     parameters_of,
@@ -167,7 +166,6 @@ class _Extraction:
     def entry(self, resource_type: str, resource: dict[str, Value]) -> Entry:
         own_id = _text(resource.get("id"))
         return Entry(
-            TABLE_EDITION,
             resource_type,
             own_id if len(own_id) <= _NAME_CHARACTERS_MAX else "",
             dict(sorted(self.tokens.items())),

@@ -8,17 +8,10 @@ therefore indexed under a parameter name that includes the code.
 import json
 from collections.abc import Mapping
 from typing import Final
-from zlib import crc32
 
-from gateway.fhir.r4 import R4, TEXT
+from gateway.fhir.r4 import R4
 from gateway.fhir.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
-
-_EXTRACTION: Final = 7
-"""The version of the rules that extract search values from resources. Increment it whenever they
-change."""
-TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
-"""A checksum of the indexing rules. Index entries with a different one are rebuilt."""
 
 ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")

@@ -26,7 +26,7 @@ _EPOCH_DAYS: Final = date(1970, 1, 1).toordinal()
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
-_EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
+_FINGERPRINT_DAYS: Final = range(-70 * 365, 90 * 365)
 """The days, counted from 1970, on which a time zone's UTC offset is sampled to notice that its
 rules have changed. They cover 1900 to 2060."""
 _DATE: Final = re.compile(
@@ -74,12 +74,12 @@ def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
 
 
 @cache
-def zone_edition(zone: tzinfo) -> str:
+def zone_fingerprint(zone: tzinfo) -> str:
     """Returns a fingerprint of the time zone's UTC offsets, to detect stale indexed dates.
 
     The zone's name would not work: its rules change over time, and the system zone may be unnamed.
     """
-    days = _EDITION_DAYS if zone.utcoffset(None) is None else (0,)
+    days = _FINGERPRINT_DAYS if zone.utcoffset(None) is None else (0,)
     starts = [_utc_ms(day * _DAY_MS, zone) for day in days]
     return sha256(str(starts).encode()).hexdigest()[:16]
 

@@ -6,10 +6,12 @@ The index has each record's current version. Methods run in the caller's databas
 import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import Final, NamedTuple
 
 from gateway.database import Database, Rows
+from gateway.database.errors import DamagedRow
 from gateway.fhir.search.entry import ENTRY, Entry, Token, decode_trusted
 from gateway.fhir.search.index import Group, SearchItem
 from gateway.index.search.stamps import next_stamp, stamp_row
@@ -29,7 +31,6 @@ from gateway.index.search.tables import (
 )
 from ledger.ids import owner_of
 
-TABLES: Final = ("resource", "history", "stamped_group", *LISTS, *DETAILS)
 _RECORDS_PER_STATEMENT: Final = 500
 _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
@@ -56,10 +57,17 @@ class PastVersion(NamedTuple):
 
 class Index:
     """The FHIR search index of one organization. It stores codes and references as keyed hashes,
-    which are computed by the function `keyed` or, by default, with the key of `database`."""
+    which are computed by the function `keyed` or, by default, with the key of `database`. The index
+    is emptied if it was built with other `inputs`."""
 
-    def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
-        database.declare(SCHEMA)
+    def __init__(
+        self,
+        database: Database,
+        organization: bytes,
+        keyed: Hash | None = None,
+        inputs: tuple[str | int, ...] = (),
+    ) -> None:
+        database.declare(replace(SCHEMA, inputs=inputs))
         self.database = database
         self._organization = organization
         self._keyed = keyed or database.keys.number
@@ -126,9 +134,11 @@ class Index:
 
     def unpack(self, stored: bytes) -> Entry:
         """Decodes a resource's search values from the form in which the index stores them."""
-        if self.database.engine == "postgresql":
-            stored = self.database.keys.open(stored, _SEALED)
-        return decode_trusted(zlib.decompress(stored))
+        context = (_SEALED,) if self.database.engine == "postgresql" else ()
+        entry = self.database.decode("entries", _decompressed, stored, *context)
+        if entry is None:
+            raise DamagedRow("entries")
+        return entry
 
     def _pack(self, entry: bytes) -> bytes:
         # Without compression, the whole index would be over a quarter larger.
@@ -196,7 +206,12 @@ class Index:
         rows.run("DELETE FROM resource WHERE id = ?", (known.id,))
 
     def _terms(self, rows: Rows, number: int) -> list[Values]:
-        return [(key, number) for key, _ in RowBuilder(self._keyed).terms(self.entry(rows, number))]
+        try:
+            entry = self.entry(rows, number)
+        except DamagedRow:
+            # This scans the whole table, but an erasure or a revocation must not fail.
+            return rows.all("SELECT key, id FROM terms WHERE id = ?", (number,))
+        return [(key, number) for key, _ in RowBuilder(self._keyed).terms(entry)]
 
     def set_history(self, rows: Rows, record: bytes, versions: Iterable[PastVersion]) -> None:
         """Replaces the list of past versions that is stored for an indexed record."""
@@ -257,19 +272,9 @@ class Index:
                 _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
                 stamp_row(rows, number)
 
-    def edition(self, rows: Rows) -> str | None:
-        """Returns the version of the indexing rules that built this index, or None if unset."""
-        edition: str | None = rows.value("SELECT edition FROM index_edition")
-        return edition
 
-    def clear(self, rows: Rows, edition: str) -> None:
-        """Empties the index and stores `edition`, the version of the rules that will refill it."""
-        # Deleting millions of rows could exceed the time limit of a PostgreSQL statement.
-        empty = "TRUNCATE" if self.database.engine == "postgresql" else "DELETE FROM"
-        for table in (*TABLES, "index_edition"):
-            if rows.one(f"SELECT 1 FROM {table} LIMIT 1") is not None:
-                rows.run(f"{empty} {table}")
-        rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
+def _decompressed(stored: bytes) -> Entry:
+    return decode_trusted(zlib.decompress(stored))
 
 
 def _insert(rows: Rows, table: str, values: Sequence[Values]) -> None:

@@ -13,7 +13,8 @@ from decimal import Decimal
 from functools import lru_cache, partial
 from typing import Final, NamedTuple, TypeAlias
 
-from gateway.database import Schema
+from gateway.core.index_status import FIRST_LIVE
+from gateway.database import Derived
 from gateway.fhir.identity import RECORD_BYTES
 from gateway.fhir.search.entry import Entry, Reference, Token
 from gateway.fhir.search.extract import REMEMBERED_MAX
@@ -24,9 +25,11 @@ from gateway.index.search.overlaps import BASES, FAMILIES, without_repeats
 from ledger.ids import OWNER_BYTES, SUFFIX_BYTES
 
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
-SCHEMA: Final = Schema(
+CURSOR: Final = "records"
+CURSORS: Final = (CURSOR, FIRST_LIVE)
+SCHEMA: Final = Derived(
     "search",
-    4,
+    1,  # Increment this whenever the rules that extract search values from resources change.
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
@@ -87,8 +90,8 @@ SCHEMA: Final = Schema(
             " author {bytes}, stamp bigint, PRIMARY KEY (low, category, author)) {clustered}"
         ),
         "CREATE INDEX stamped_group_stamp ON stamped_group (stamp)",
-        "CREATE TABLE index_edition (edition {text})",
     ),
+    cursors=CURSORS,
     # The planner's samples would retain values where an erasure cannot reach them.
     postgresql=tuple(
         f"ALTER TABLE {table} ALTER {column} SET STATISTICS 0"

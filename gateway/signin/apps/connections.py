@@ -23,7 +23,7 @@ import msgspec
 from client.files import write_atomically
 from gateway.core.chain import Chain
 from gateway.core.operator_file import OperatorFile
-from gateway.database import Database, Rows, Schema, cursors
+from gateway.database import Database, Primary, Rows, cursors
 from gateway.signin.apps.registry import read_apps
 from ledger import queries
 from ledger.access.decision import APP_PURPOSE
@@ -34,9 +34,8 @@ from ledger.schema.consent import APPOINTMENT, CONSENT
 from node.api.auth.apps import OFFLINE_SCOPE, Approval
 from node.operator.directory import APPS_FILE
 
-SCHEMA: Final = Schema(
+SCHEMA: Final = Primary(
     "apps",
-    1,
     (
         """CREATE TABLE app_connection (tag {bytes} PRIMARY KEY, consent {bytes} NOT NULL UNIQUE,
             owner {bytes} NOT NULL, sealed {bytes} NOT NULL)""",
@@ -64,6 +63,9 @@ class _Connection(msgspec.Struct, frozen=True):
     approval: Approval
     digest: bytes
     code: Code | None
+
+
+_CONNECTION: Final = msgspec.msgpack.Decoder(_Connection)
 
 
 class Connections:
@@ -202,7 +204,7 @@ class Connections:
         row = rows.one("SELECT sealed FROM app_connection WHERE tag = ?", (tag,))
         if row is None:
             return None
-        return msgspec.msgpack.decode(self._keys.open(row[0], "app", tag), type=_Connection)
+        return self._database.decode("app_connection", _CONNECTION.decode, row[0], "app", tag)
 
     def _renew(self, rows: Rows, connection: bytes, approval: Approval, code: Code | None) -> str:
         """Stores an app's connection with a new secret, and returns the secret. It is an
@@ -212,7 +214,9 @@ class Connections:
         consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))
         rows.run("DELETE FROM app_connection WHERE consent = ?", (consent,))
         row = (tag, consent, owner, self._keys.seal(plain, "app", tag))
-        rows.run("INSERT INTO app_connection VALUES (?, ?, ?, ?)", row)
+        rows.run(
+            "INSERT INTO app_connection (tag, consent, owner, sealed) VALUES (?, ?, ?, ?)", row
+        )
         return secret
 
     def _tag(self, value: bytes) -> bytes:

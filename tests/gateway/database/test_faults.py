@@ -14,7 +14,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from gateway.database import Database, DatabaseProblem, Schema, sqlite
+from gateway.database import Database, DatabaseProblem, sqlite
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
@@ -54,19 +54,15 @@ def test_wrong_key_changes_nothing(engine: str, tmp_path: Path) -> None:
         assert values(right).items() == KEPT
 
 
-def test_leaves_tables_of_another_software_version_untouched(engine: str, tmp_path: Path) -> None:
-    def release(version: int) -> closing[Database]:
-        database = new_database(engine, tmp_path)
-        database.declare(Schema("things", version, ("CREATE TABLE thing (id {id})",)))
-        return closing(database)
-
-    with release(2) as database:
-        values(database).put(*KEPT[0])
-    for version, code in ((1, "too_new"), (3, "too_old")):
-        with release(version) as database, refused(database, code):
+@pytest.mark.parametrize(("step", "code"), [(1, "too_new"), (-1, "too_old")])
+def test_leaves_another_format_untouched(engine: str, tmp_path: Path, step: int, code: str) -> None:
+    with closing(new_database(engine, tmp_path)) as other:
+        values(other).put(*KEPT[0])
+        with other.writing() as rows:
+            rows.run("UPDATE medlock SET value = value + ? WHERE name = 'format'", (step,))
+        with closing(new_database(engine, tmp_path)) as database, refused(database, code):
             values(database).remove(b"kept")
-    with release(2) as database:
-        assert values(database).items() == KEPT
+        assert values(other).items() == KEPT
 
 
 def test_detects_a_flipped_bit_in_any_page(tmp_path: Path) -> None:

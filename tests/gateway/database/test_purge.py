@@ -7,13 +7,12 @@ from random import Random
 
 import pytest
 
-from gateway.database import DatabaseProblem, Keys, Schema, overwriting, sqlite
+from gateway.database import DatabaseProblem, Keys, Primary, overwriting, sqlite
 from gateway.database.sqlite import SqliteDatabase
 from tests.support.databases import KEY, leave_unencrypted
 
-NAMES = Schema(
+NAMES = Primary(
     "names",
-    1,
     ("CREATE TABLE name (id {id}, value {text})", "CREATE INDEX name_value ON name (value)"),
 )
 

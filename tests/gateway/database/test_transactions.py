@@ -5,14 +5,13 @@ from contextlib import closing
 
 import pytest
 
-from gateway.database import Database, DatabaseProblem, Schema, TooCostly, cursors
+from gateway.database import Database, Primary, TooCostly, cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.errors import StatementError
 from gateway.database.sqlite import in_memory
 
-THINGS = Schema(
+THINGS = Primary(
     "things",
-    1,
     ("CREATE TABLE thing (a {text}, b {bytes}, c bigint, PRIMARY KEY(a) {include:c}){clustered}",),
 )
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
@@ -97,5 +96,4 @@ def test_rejects_a_moved_or_truncated_sealed_value(database: Database, length: i
         sealed = rows.value("SELECT sealed FROM item WHERE number = 1")
         assert b"Anna" not in sealed
         rows.run("UPDATE item SET sealed = ?", (sealed[:length],))
-    with pytest.raises(DatabaseProblem, match=r"database\.damaged"):
-        names.get(b"second")
+    assert (names.get(b"second"), database.damaged_tables) == (None, {"item"})

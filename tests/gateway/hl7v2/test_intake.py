@@ -203,6 +203,14 @@ async def test_late_message_does_not_undo_one_that_made_no_version(ward: Ward) -
     assert ward.versions() == before
 
 
+async def test_damaged_event_time_falls_back_to_the_record(ward: Ward) -> None:
+    await ward.accept(oru(2, pid(), "O1", K="2"))
+    with ward.harness.a.gateway.database.writing() as rows:
+        assert rows.run("UPDATE hl7_event SET times = 'damaged'")
+    await ward.accept(oru(1, pid(), "O1", K="1"))
+    assert await values(ward) == ["2"]
+
+
 async def test_resending_changes_nothing_even_after_a_month(ward: Ward) -> None:
     same_second = [oru(2, pid(), "O1", K=value) for value in ("first", "second")]
     sent = [adt("A01", 1, pid(), "V1"), *same_second, adt("A03", 3, pid(), "V1")]

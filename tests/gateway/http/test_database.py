@@ -32,7 +32,7 @@ from tests.gateway.http.harness import (
     transaction,
 )
 from tests.gateway.http.helpers import erase
-from tests.support.databases import leave_unencrypted
+from tests.support.databases import all_rows, leave_unencrypted
 from tests.support.waiting import async_until
 
 RECORDING = EpcisSettings(binding=False, hosts=("127.0.0.1",))
@@ -258,14 +258,6 @@ async def test_intermittent_database_stops_no_task(harness: Harness, step: str) 
     stored = await asyncio.to_thread(all_rows, ours)
     assert len(stored["capture_job"]) == 1
     assert sorted(row[1] for row in stored["item"]) == [QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE]
-
-
-def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:
-    asked = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
-    if database.engine == "sqlite":
-        asked = "SELECT name FROM sqlite_schema WHERE type = 'table'"
-    with database.reading() as rows:
-        return {name: rows.all(f'SELECT * FROM "{name}"') for (name,) in rows.all(asked)}
 
 
 @pytest.mark.guarantee("P60", "C18")

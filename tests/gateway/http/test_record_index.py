@@ -115,7 +115,9 @@ async def test_rows_and_cursor_change_atomically(
     records, ours = await put_directly(harness, pseudonym, content), harness.a.gateway.record_index
 
     def stored() -> tuple[list[bytes], bool]:
-        return list(ours.known(records)), ours.cursor(record_index.CURSOR) == 1_000
+        return list(ours.known(records)), harness.a.gateway.vault.cursor(
+            record_index.CURSOR
+        ) == 1_000
 
     advance = cursors.advance
 

@@ -261,7 +261,8 @@ async def test_replay_after_a_restart_grants_nothing_twice(
         await async_until(lambda: epochs(harness) == [0])
         await consumers.settled()
     assert harness.a.vault.cursor("grants") == harness.height()
-    harness.a.vault.rewind("grants")
+    with harness.a.vault.database.writing() as rows:
+        rows.run("DELETE FROM cursor WHERE name = ?", ("grants",))
     before = harness.height()
     async with consumers.following():
         await consumers.settled()

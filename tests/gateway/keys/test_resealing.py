@@ -126,7 +126,8 @@ async def test_recovered_device_decrypts_all_epochs_of_all_authors(
     assert all(can_open(harness, phone, each) for each in (*earlier, *later))
     assert not any(can_open(harness, harness.anna, each) for each in later)
     before = harness.height()
-    harness.a.vault.rewind(KeyResealer.name)
+    with harness.a.vault.database.writing() as rows:
+        rows.run("DELETE FROM cursor WHERE name = ?", (KeyResealer.name,))
     await follow(harness)
     assert harness.height() == before, "a replay commits nothing new"
 

@@ -9,7 +9,7 @@ from typing import Any, get_args
 import pytest
 
 from gateway.core.follower import FollowedBlock
-from gateway.database import Database, Rows, Schema, cursors
+from gateway.database import Database, Primary, Rows, cursors
 from gateway.index import visibility
 from gateway.index.search.tables import SCHEMA as SEARCH_SCHEMA
 from gateway.index.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
@@ -61,9 +61,8 @@ from tests.ledger.harness import (
 PATIENTS = ("anna", "ben")
 PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HRESCH")
 TABLES = ("grp", "permission", "named_reader", "undecided", "due", "withheld")
-INDEX = Schema(
+INDEX = Primary(
     "index",
-    1,
     (
         "CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint, stamp bigint)",
         *(each for each in SEARCH_SCHEMA.statements if "stamped_group" in each),

@@ -1,5 +1,6 @@
 """Tests named queries and their webhook and WebSocket subscriptions."""
 
+import asyncio
 import base64
 import hmac
 import json
@@ -13,6 +14,8 @@ from aiohttp import web
 
 from gateway.backup import NAMESPACES, Backup, restore_entries
 from gateway.database.encrypted_map import EncryptedMap
+from gateway.epcis.service import subscriptions
+from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.stored_queries import SUBSCRIPTION
 from gateway.epcis.service.supply import SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from tests.gateway.epcis.epcis_client import (
@@ -289,6 +292,41 @@ async def test_subscription_from_another_history_skips_no_event(
         async with hospital(hospitals, tmp_path / "kept", solo, "hospital-b", session, recording):
             await async_until(lambda: bool(receiver.ids))
             assert receiver.ids == [event_id(each) for each in range(events)]
+
+
+async def test_scheduled_delivery_repeats_nothing_after_the_index_is_rebuilt(
+    hospitals: Hospitals, tmp_path: Path, receiver: Receiver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    consume, due = EventIndexer.consume, asyncio.Queue[None]()
+
+    async def consume_after_a_due_time(*arguments: Any) -> None:
+        await async_until(due.empty)
+        await consume(*arguments)
+
+    monkeypatch.setattr(subscriptions, "until", lambda *_: due.get())
+    monkeypatch.setattr(EventIndexer, "consume", consume_after_a_due_time)
+    recording = EpcisSettings(binding=False, hosts=("127.0.0.1",))
+    async with served(hospitals, tmp_path, epcis=recording) as harness:
+        client, solo, session = EpcisClient(harness.b), harness.b.solo, harness.b.session
+        await subscribed(
+            client, receiver, stream=None, schedule={"minute": "0"}, reportIfEmpty=True
+        )
+        harness.clock.now_s += 1
+        await client.captured(stored(1))
+        await harness.settled()
+        due.put_nowait(None)
+        await async_until(lambda: has_stored_a_delivery(harness.b))
+        with harness.b.gateway.database.writing() as rows:
+            rows.run("UPDATE derived SET fingerprint = 'earlier'")
+        await harness.b.stop()
+        due.put_nowait(None)
+        async with hospital(
+            hospitals, tmp_path, solo, "hospital-b", session, recording
+        ) as harness.b:
+            await harness.settled()
+            due.put_nowait(None)
+            await async_until(lambda: len(receiver.received) == 3)
+    assert receiver.ids == [event_id(1)]
 
 
 async def test_subscription_survives_a_restart(

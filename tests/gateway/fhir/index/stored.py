@@ -7,9 +7,10 @@ from typing import NamedTuple
 from gateway.database import Database
 from gateway.fhir.search.index import Group, Position, SearchItem, SearchResult
 from gateway.fhir.search.query import Query
-from gateway.index.search.index import TABLES, Index
+from gateway.index.search.index import Index
 from gateway.index.search.search import Compartment, Search
 from gateway.index.search.statements import ReaderFilter, one_of
+from gateway.index.search.tables import SCHEMA
 
 
 class Permissions(NamedTuple):
@@ -26,8 +27,11 @@ class Stored:
         self.database = database
         self.index = Index(database, organization)
         self.groups: dict[Group, int] = {}
+        empty = "TRUNCATE" if database.engine == "postgresql" else "DELETE FROM"
         with database.writing() as rows:
-            self.index.clear(rows, "")
+            for table in SCHEMA.tables:
+                if rows.one(f"SELECT 1 FROM {table} LIMIT 1"):
+                    rows.run(f"{empty} {table}")
 
     def add(self, *listings: SearchItem) -> None:
         for each in listings:
@@ -51,7 +55,7 @@ class Stored:
     def sizes(self) -> dict[str, int]:
         """Returns the number of rows in each table."""
         with self.database.reading() as rows:
-            return {each: rows.value(f"SELECT count(*) FROM {each}") for each in TABLES}
+            return {each: rows.value(f"SELECT count(*) FROM {each}") for each in SCHEMA.tables}
 
     @contextmanager
     def search(self, sees: Permissions) -> Iterator[Search]:

@@ -8,7 +8,7 @@ import pytest
 
 from gateway.fhir import consents
 from gateway.fhir.identity import to_milliseconds
-from gateway.fhir.search.ranges import parse_date, zone_edition
+from gateway.fhir.search.ranges import parse_date, zone_fingerprint
 from gateway.plugin import time_zone_of
 from node.operator.config import NodeConfig, load
 from node.operator.errors import OperatorError
@@ -47,9 +47,11 @@ def test_first_and_last_year_are_complete(zone: str, year: str) -> None:
     assert found.high - found.low == 365 * 86_400_000
 
 
-def test_zone_edition_depends_on_rules_not_name() -> None:
-    assert zone_edition(UTC) == zone_edition(ZoneInfo("Etc/UTC"))
-    assert zone_edition(ZoneInfo("America/Denver")) != zone_edition(ZoneInfo("America/Phoenix"))
+def test_zone_fingerprint_depends_on_rules_not_name() -> None:
+    assert zone_fingerprint(UTC) == zone_fingerprint(ZoneInfo("Etc/UTC"))
+    assert zone_fingerprint(ZoneInfo("America/Denver")) != zone_fingerprint(
+        ZoneInfo("America/Phoenix")
+    )
 
 
 def test_system_zone_is_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
