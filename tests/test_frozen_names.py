@@ -1,0 +1,84 @@
+"""`frozen_names.txt` lists the names that signatures, stored data and other programs depend on.
+
+Check each new line against docs/glossary.md. Once a line has been released, changing or removing it
+breaks existing networks or clients.
+"""
+
+import ast
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from gateway.database import Primary
+from gateway.http.extension import extension_of
+from ledger.rules import TABLES
+from node.api.server.app import ROUTES
+
+ROOT = Path(__file__).parents[1]
+FROZEN = Path(__file__).with_name("frozen_names.txt")
+PACKAGES = ("chain", "cli", "client", "consensus", "gateway", "ledger", "node", "p2p", "storage")
+STRINGS = {
+    # Error codes, warnings, action tags, settings and the fields that errors point to.
+    "name": re.compile(r"[a-z]\w+\.[a-z][a-z0-9_]+|E\d{3}"),
+    "header": re.compile(r"(Medlock|X)-[A-Z][\w-]+"),
+    "metric": re.compile(r"medlock_\w+"),
+}
+
+
+def constants(node: ast.AST) -> list[str]:
+    return [str(each.value) for each in ast.walk(node) if isinstance(each, ast.Constant)]
+
+
+def record_line(node: ast.ClassDef) -> str:
+    """Lists the fields in order, because the binary encoding depends on that."""
+    options = {each.arg: each.value for each in node.keywords}
+    renamed = ast.literal_eval(options.get("rename", "{}"))
+    fields = [ast.unparse(each.target) for each in node.body if isinstance(each, ast.AnnAssign)]
+    name = ast.literal_eval(options["tag"]) if "tag" in options else node.name
+    return " ".join([f"record {name}:", *(renamed.get(each, each) for each in fields)])
+
+
+def names_in(path: Path) -> Iterator[str]:
+    module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+    for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        match node:
+            case ast.Constant(str(text)):
+                yield from (f"{kind} {text}" for kind, it in STRINGS.items() if it.fullmatch(text))
+            case ast.ClassDef(bases=[ast.Name("Record" | "Redacted"), *_]):
+                yield record_line(node)
+            case ast.ClassDef(body=body) if module.startswith("gateway."):
+                if any(
+                    ast.unparse(it).startswith("name =")
+                    for it in body
+                    if isinstance(it, ast.Assign)
+                ):
+                    yield f"consumer {getattr(import_module(module), node.name).name}"
+            case ast.Subscript(ast.Name("Literal")):
+                if module.startswith(("chain.", "ledger.schema.", "client.models.")):
+                    yield f"values {' | '.join(constants(node))}"
+            case ast.AnnAssign(ast.Name(name), value=ast.Call(ast.Name("Primary"))):
+                yield from migration_lines(getattr(import_module(module), name))
+            case ast.Dict(keys) if module.startswith(("cli.", "node.api.")):
+                texts = (str(each.value) for each in keys if isinstance(each, ast.Constant))
+                yield from (f"key {each}" for each in texts if re.fullmatch("[a-z_]+", each))
+
+
+def migration_lines(schema: Primary) -> Iterator[str]:
+    for number, statement in enumerate(schema.migrations, 1):
+        yield f"migration {schema.name} {number}: {' '.join(statement.split())}"
+
+
+def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
+    paths = (path for each in PACKAGES for path in (ROOT / each).rglob("*.py"))
+    found = {line for path in paths for line in names_in(path)}
+    found |= {f"state {each.prefix.decode()}" for each in TABLES.values()}
+    found |= {f"route {it.path} {it.method}" for it in (*ROUTES, *extension_of(Mock()).routes)}
+    if request.config.getoption("--rewrite-transcripts"):
+        FROZEN.write_text("".join(f"{each}\n" for each in sorted(found)), "utf-8")
+    assert found == set(FROZEN.read_text("utf-8").splitlines()), (
+        "run this file with --rewrite-transcripts, and review the diff of frozen_names.txt"
+    )
