@@ -19,7 +19,7 @@ from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.mllp import MllpServer
-from gateway.http.extension import extension_of
+from gateway.http.routes import extension_of
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.listener import open_port
 from node.api.server.routing import Extension

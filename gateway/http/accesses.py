@@ -15,7 +15,7 @@ from client.models.paging import Page
 from client.models.patients import ListedAccess, ListedChange
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.text import fold
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.index.record_index import RecordIndex
 from ledger.access import task_queries
 from ledger.identity.persons import same_person

@@ -16,7 +16,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
 from gateway.fhir.supported import SUPPORTED
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.http.fhir.context import BASE
 from gateway.signin.apps.registry import App
 from ledger import queries

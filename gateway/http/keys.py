@@ -10,7 +10,7 @@ from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
 from chain.types import PrincipalId
 from client.errors import WalletError
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.keys.service_keys import KeysDocument, ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call

@@ -17,7 +17,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.keys import check_public_key
 from chain.types import HEX, Milliseconds, PrincipalId, PublicKey
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.signin.oidc.provider import ProviderError
 from gateway.signin.oidc.sessions import SECRET_BYTES, StaffSessions
 from ledger.schema.identity import LeasedKind

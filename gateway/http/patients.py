@@ -13,7 +13,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
 from gateway.core.errors import ReadError
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.http.records import read_problem
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester

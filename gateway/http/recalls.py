@@ -14,7 +14,7 @@ from client.errors import NotARecipient, Tampered
 from client.models.paging import GoodsPage, Page
 from client.models.supply import Dispensing
 from client.redacted import Redacted
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.http.records import NoteDocument
 from ledger.ids import organization_owner
 from ledger.supply.queries import quality

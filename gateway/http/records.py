@@ -16,7 +16,7 @@ from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from gateway.repository import errors

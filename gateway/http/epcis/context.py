@@ -24,7 +24,7 @@ from gateway.epcis.model.query import QueryContext
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import Behaviour
 from gateway.gateway import Gateway
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.http.fhir.negotiation import accepts
 from node.api.server.bodies import read_bounded
 from node.api.server.calls import Call

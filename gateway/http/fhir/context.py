@@ -22,7 +22,7 @@ from gateway.fhir.names import source_of
 from gateway.fhir.outcome import Issue, problem
 from gateway.fhir.search.query import decode_pairs
 from gateway.gateway import Gateway
-from gateway.http.app_key import gateway_of
+from gateway.http.app_keys import gateway_of
 from gateway.http.fhir.negotiation import (
     CONTENT_TYPE,
     JSON_TYPES,

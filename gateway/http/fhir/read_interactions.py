@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from gateway.http.fhir import history, operations, reads, searches
+from gateway.http.fhir import operations, reads, searches
 from gateway.http.fhir.context import RequestContext, Resource
-from gateway.repository import everything
+from gateway.repository import everything, history
 from gateway.repository.summary.operation import summary
 
 

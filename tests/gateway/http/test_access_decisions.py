@@ -12,8 +12,8 @@ import pytest
 from client.builder import Provision
 from gateway.fhir.identity import to_consent
 from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
-from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
 from gateway.http.fhir.routes import FHIR_ROUTES
+from gateway.http.routes import PATIENT_ROUTES, RECORD_ROUTES
 from gateway.repository.ledger_resources import LEDGER_TYPES
 from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee, may_know_of

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from gateway.gateway import Gateway
 from gateway.http.accesses import ACCESS_ROUTES
-from gateway.http.app_key import GATEWAY, gateway_of
+from gateway.http.app_keys import GATEWAY, gateway_of
 from gateway.http.apps import APP_ROUTES
 from gateway.http.epcis import context as epcis_context
 from gateway.http.epcis import errors as epcis_errors
