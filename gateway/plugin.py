@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import tzinfo
@@ -11,16 +11,18 @@ from typing import Final, ParamSpec, TypeVar
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import tzlocal
+from aiohttp import web
 
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.categories import CategoryRules
 from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
-from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.mllp import MllpServer
-from gateway.http.routes import extension_of
+from gateway.http import app_keys
+from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.signin.oidc.provider import OidcSettings
+from node.api.server.dispatch import API
 from node.api.server.listener import open_port
 from node.api.server.routing import Extension
 from node.backend import Busy
@@ -84,7 +86,7 @@ class GatewayPlugin:
         self._mllp = MllpServer(
             credentials=Credentials(senders, directory.path, tls),
             socket=open_port(*split_address(config.hl7v2_listen)),
-            accept=self._serving(Intake(gateway).accept),
+            accept=self._serving(gateway.intake.accept),
             workers=self._requests,
             clock=gateway.chain.clock,
             connections_max=max(1, mllp_connections(raise_limit())),
@@ -111,6 +113,32 @@ class GatewayPlugin:
             self._mllp.socket.close()
         if self.service is not None:
             self.service.close()
+
+
+def extension_of(gateway: Gateway) -> Extension:
+    """Returns the API extension with all routes of `gateway`."""
+
+    def attach(app: web.Application) -> None:
+        app[app_keys.CHAIN] = gateway.chain
+        app[app_keys.RESOURCES] = gateway.resources
+        app[app_keys.EXPORTS] = gateway.exports
+        app[app_keys.REPAIRS] = gateway.repairs
+        app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
+        app[app_keys.SUPPLY] = gateway.supply
+        app[app_keys.EVENT_INDEX_STATUS] = gateway.event_index_status
+        app[app_keys.SERVICE_KEYS] = gateway.service_keys
+        app[app_keys.INHERITANCE] = gateway.inheritance
+        app[app_keys.CONNECTIONS] = gateway.connections
+        app[app_keys.STAFF_NAMES] = gateway.staff_names
+        app[app_keys.STAFF_SESSIONS] = gateway.staff_sessions
+        app[API].apps = gateway.connections
+        app[API].serial_key = gateway.supply.products.key
+
+    async def reindex() -> Mapping[str, int]:
+        records = await gateway.record_index.rebuild()
+        return {"records": records, "events": await gateway.supply.indexer.rebuild()}
+
+    return Extension(GATEWAY_ROUTES, ERROR_FORMATS, attach, reindex)
 
 
 def open_plugin(

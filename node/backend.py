@@ -1,10 +1,10 @@
 """The interface through which the HTTP API and the gateway use a node."""
 
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -23,6 +23,9 @@ from storage.attachments import AttachmentStore
 from storage.protocols import Store
 
 T = TypeVar("T")
+CONFIRM_TRIES_MAX: Final = 5
+"""How many times a request asks the validators to confirm that this node has every block, before it
+treats the node as behind. Each attempt waits up to one second."""
 
 
 class Busy(MedlockError):  # noqa: N818 - names the condition
@@ -203,3 +206,12 @@ class Backend(Protocol):
 
     def heal_links(self) -> None:
         """Allows the connections that `cut_links` has blocked. For development only."""
+
+
+async def is_current(confirm_current: Callable[[], Awaitable[bool]]) -> bool:
+    """Returns whether a quorum confirms that this node has every committed block, including any
+    that revokes a permission. Makes a few attempts with `Backend.confirm_current`."""
+    for _ in range(CONFIRM_TRIES_MAX):
+        if await confirm_current():
+            return True
+    return False

@@ -23,7 +23,7 @@ from ledger.ids import organization_owner
 from ledger.prepare import prepare
 from ledger.state import DecodedState, decoded
 from node.api.routes.supply import actions_of
-from node.backend import Backend, Busy, Committed
+from node.backend import Backend, Busy, Committed, is_current
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
 from node.health.condition import FOREIGN_KEY
@@ -150,6 +150,10 @@ class Chain:
             entry = queries.principal(self.state, wallet.principal)
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random)
+
+    async def is_current(self) -> bool:
+        """Returns whether a quorum confirms, in a few attempts, that this node has every block."""
+        return await is_current(self.confirm_current)
 
     def tip(self) -> Header:
         """Returns the header of the latest block."""

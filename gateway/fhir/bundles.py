@@ -87,6 +87,8 @@ class Entry:
     problem: FhirProblem | None = None
     patch: Value = None
     bundle_meta: Value = None
+    identity: Value = None
+    """What identifies the entry in a repeated write, if not its position and content."""
 
     @cached_property
     def references(self) -> Sequence[tuple[str, str]]:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, get_args
 
+from gateway.fhir.outcome import problem
+
 Interaction = Literal[
     "read",
     "vread",
@@ -97,3 +99,30 @@ LASTING_TYPES: Final = frozenset(
 ongoing fact was noted, rather than when care took place."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)
+
+
+def known_type(resource_type: str, expression: str = "http.type") -> str:
+    """Returns `resource_type`, or raises `FhirProblem` (404) if the gateway does not support it."""
+    if resource_type not in SUPPORTED:
+        raise problem(
+            404,
+            "fhir.unknown_type",
+            "this gateway does not support this resource type",
+            expression,
+            code="not-supported",
+            fix="see /fhir/R4/metadata",
+        )
+    return resource_type
+
+
+def check_interaction(resource_type: str, interaction: Interaction, expression: str) -> None:
+    """Raises `FhirProblem` (405) if the gateway does not support the interaction for this type."""
+    support = SUPPORTED[resource_type]
+    if not support.allows(interaction):
+        raise problem(
+            405,
+            "fhir.unsupported_interaction",
+            f"{interaction} is not supported for this type",
+            expression,
+            fix=support.note,
+        )

@@ -1,7 +1,7 @@
 """Finds the patient of an HL7 v2 message, and limits how it may change their Patient resource.
 
 Patients are compared by the same rules as in FHIR writes (see docs/hl7v2.md). Functions with a
-`gateway` parameter are blocking.
+`store` parameter are blocking.
 """
 
 from collections.abc import Sequence
@@ -14,10 +14,10 @@ from msgspec import structs
 from client.bundle import objects_at
 from gateway.fhir.demographics import Demographics, changes, demographics_of, format_number
 from gateway.fhir.names import Resource
-from gateway.gateway import Gateway
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import PARENT, Converted, PatientNumber, Person
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
+from gateway.repository.store import ResourceStore
 from ledger.access.decision import target_of
 from ledger.identity.persons import are_separated, joined_to, same_person, survivor
 from ledger.ids import emergency_summary, owner_of
@@ -52,17 +52,17 @@ def another_person(elements: Sequence[str]) -> Rejected:
 
 
 def find_patient(
-    gateway: Gateway, numbers: Sequence[PatientNumber], pid: Converted
+    store: ResourceStore, numbers: Sequence[PatientNumber], pid: Converted
 ) -> Known | None:
     """Returns the patient who has or had the patient `numbers`, or None. If several share a number,
     the details in `pid`, the message's Patient, select one. Raises `Rejected` if that fails, or if
     the numbers belong to different people."""
-    state = decoded(gateway.chain.state)
+    state = decoded(store.chain.state)
     found: dict[bytes, Known] = {}
     for number in numbers:
-        holders = {each.record: each for each in _holders(gateway, state, number)}
+        holders = {each.record: each for each in _holders(store, state, number)}
         if len(holders) > 1:
-            holders = {it: holders[it] for it in holders if not differences(gateway, it, pid)}
+            holders = {it: holders[it] for it in holders if not differences(store, it, pid)}
             pairs = combinations(map(owner_of, holders), 2)
             if not holders or any(are_separated(state, *pair) for pair in pairs):
                 raise another_person(("identifier",))
@@ -73,52 +73,52 @@ def find_patient(
     return next(iter(found.values()), None)
 
 
-def _holders(gateway: Gateway, state: DecodedState, number: PatientNumber) -> list[Known]:
+def _holders(store: ResourceStore, state: DecodedState, number: PatientNumber) -> list[Known]:
     """Returns the patients who have `number` or, if there are none, those who had it."""
     current, former = [], []
-    for record in _own_records(gateway, state, ("Patient", *number), (b"",)):
-        if (entry := gateway.persons.entry(record)) is None:
+    for record in _own_records(store, state, ("Patient", *number), (b"",)):
+        if (entry := store.persons.entry(record)) is None:
             continue
         if format_number(*number) in entry.person.numbers:
             current.append(record)
         elif format_number(*number) in entry.person.former:
             former.append(record)
     # The Patient in use comes last, so that a merged one with the same number does not replace it.
-    used = {each: _patient_in_use(gateway, state, each) for each in current or former}
+    used = {each: _patient_in_use(store, state, each) for each in current or former}
     found = [Known(to, not current or owner_of(to) != owner_of(it)) for it, to in used.items()]
     return sorted(found, key=lambda each: not each.is_retired)
 
 
-def _patient_in_use(gateway: Gateway, state: DecodedState, record: bytes) -> bytes:
+def _patient_in_use(store: ResourceStore, state: DecodedState, record: bytes) -> bytes:
     patient = survivor(state, owner_of(record))
     entries = filter(
-        None, (gateway.persons.entry(it) for it, _ in gateway.persons.patients_of(patient))
+        None, (store.persons.entry(it) for it, _ in store.persons.patients_of(patient))
     )
     usual = [each.record for each in entries if each.category != emergency_summary(patient)]
     return record if record in usual or not usual else usual[0]
 
 
-def is_own(gateway: Gateway, record: bytes) -> bool:
+def is_own(store: ResourceStore, record: bytes) -> bool:
     """Returns whether this gateway's organization wrote `record`, and it has been neither erased
     nor moved to another pseudonym."""
-    state = decoded(gateway.chain.state)
+    state = decoded(store.chain.state)
     target = target_of(state, record)
     return (
         target is not None
-        and target.author == gateway.chain.owner
+        and target.author == store.chain.owner
         and not is_erased(scope_of(state, target.patient), target.category)
         and not is_record_erased(state, record)
     )
 
 
-def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> bytes | None:
+def find_record(store: ResourceStore, converted: Converted, known: Known | None) -> bytes | None:
     """Returns the id of the stored record that `converted` updates, found by a key such as its
     order number, or None. Raises `Rejected` if that record does not belong to the message's
     patient, `known`, which is None for a new patient."""
-    state = decoded(gateway.chain.state)
+    state = decoded(store.chain.state)
     ids = () if known is None else same_person(state, owner_of(known.record))
     key = (converted.type, converted.key_system, converted.key)
-    found = _own_records(gateway, state, key, ids if converted.per_patient else (b"",))
+    found = _own_records(store, state, key, ids if converted.per_patient else (b"",))
     own = [each for each in found if _person_of(state, each) in ids]
     if found and not own:
         text = f"the key of this {converted.type} belongs to another patient; check the patient "
@@ -127,33 +127,31 @@ def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> 
     return own[0] if own else None
 
 
-def descendants(gateway: Gateway, document: Converted, known: Known | None) -> set[bytes]:
+def descendants(store: ResourceStore, document: Converted, known: Known | None) -> set[bytes]:
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""
-    state, system = decoded(gateway.chain.state), document.key_system
+    state, system = decoded(store.chain.state), document.key_system
     owners = () if known is None else same_person(state, owner_of(known.record))
     found, keys = set[bytes](), [document.key]
     while keys:
-        children = _own_records(
-            gateway, state, (document.type, system + PARENT, keys.pop()), owners
-        )
+        children = _own_records(store, state, (document.type, system + PARENT, keys.pop()), owners)
         new = sorted(set(children) - found)
         found.update(new)
-        for entry in gateway.record_index.entries(new, document.type).values():
+        for entry in store.record_index.entries(new, document.type).values():
             keys += [value for its, value in entry.tokens["identifier"] if its == system]
     return found
 
 
 def _own_records(
-    gateway: Gateway, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
+    store: ResourceStore, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
 ) -> list[bytes]:
     """Returns this organization's records about `owners` that match `key`, a (resource type,
     identifier system, identifier value). An empty ID in `owners` stands for all patients."""
-    index = gateway.record_index
+    index = store.record_index
     found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
     for record in found:
-        gateway.known_patients.check_moved(state, record)
-        if not is_own(gateway, record):
+        store.known_patients.check_moved(state, record)
+        if not is_own(store, record):
             raise Busy("gateway.behind", "the gateway is still erasing or moving these records")
     return found
 
@@ -163,12 +161,12 @@ def _person_of(state: DecodedState, record: bytes) -> bytes:
     return survivor(state, joined_to(state, owner_of(record)) or owner_of(record))
 
 
-def differences(gateway: Gateway, record: bytes, pid: Converted) -> tuple[str, ...]:
+def differences(store: ResourceStore, record: bytes, pid: Converted) -> tuple[str, ...]:
     """Returns the details, such as `birthDate`, in which a message's Patient (`pid`) contradicts
     the person whom the stored Patient `record` describes."""
     said = structs.replace(_details(pid.resource), numbers=())
     try:
-        gateway.known_patients.check_matches_record(record, said)
+        store.known_patients.check_matches_record(record, said)
     except AnotherPerson as other:
         return other.elements
     return ()
@@ -182,7 +180,7 @@ def check_correction(before: Resource, after: Resource) -> None:
 
 
 def renumbering(
-    gateway: Gateway, person: Person, patient: Resource, *, is_late: bool
+    store: ResourceStore, person: Person, patient: Resource, *, is_late: bool
 ) -> Person | None:
     """Works out how a merge (A40) or number change (A47) message changes the patient numbers of the
     stored `patient`. Returns `person`, the message's patient, with only the numbers to apply, or
@@ -194,7 +192,7 @@ def renumbering(
     details = _details(patient)
     held = (*details.numbers, *details.former)
     new = {each for each in (*person.numbers, *person.prior) if format_number(*each) not in held}
-    taken = {each for each in new if find_patient(gateway, [each], person.patient)}
+    taken = {each for each in new if find_patient(store, [each], person.patient)}
     if not person.prior or not taken.isdisjoint(person.numbers) or (is_late and new == taken):
         return None
     return replace(person, prior=tuple(each for each in person.prior if each not in taken))

@@ -15,7 +15,7 @@ from client.models.paging import Page
 from client.models.patients import ListedAccess, ListedChange
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.text import fold
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import CHAIN, RESOURCES, STAFF_NAMES
 from gateway.index.record_index import RecordIndex
 from ledger.access import task_queries
 from ledger.identity.persons import same_person
@@ -101,13 +101,12 @@ class NamedChange(ListedChange, frozen=True):
 )
 async def list_flagged_accesses(call: Call) -> web.Response:
     """Lists record accesses by this organization's staff, with names and anomaly flags."""
-    gateway = gateway_of(call)
     member = _own_organization(call)
-    await gateway.indexed()
+    await call.request.app[RESOURCES].index_status.wait_until_current()
 
     def read(state: StateReader) -> Page[FlaggedAccess]:
-        view, names = decoded(state), gateway.staff_names.current()
-        flags = AccessFlags(gateway.record_index, names.values())
+        view, names = decoded(state), call.request.app[STAFF_NAMES].current()
+        flags = AccessFlags(call.request.app[RESOURCES].record_index, names.values())
 
         def flagged(each: ListedAccess) -> FlaggedAccess:
             name = names.get(each.entry.actor)
@@ -135,7 +134,7 @@ async def list_named_changes(call: Call) -> web.Response:
     These are patients' first keys, key recoveries, merges, separations and joins.
     """
     owner = organization_owner(_own_organization(call))
-    names = await call.backend.in_thread(gateway_of(call).staff_names.current)
+    names = await call.backend.in_thread(call.request.app[STAFF_NAMES].current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
     found = await read_page(
         call,
@@ -149,7 +148,7 @@ async def list_named_changes(call: Call) -> web.Response:
 
 def _own_organization(call: Call) -> str:
     """Returns the gateway's organization. Raises `Problem` (403) if the caller is from another."""
-    member = gateway_of(call).chain.member
+    member = call.request.app[CHAIN].member
     if call.authenticated.member != member:
         raise Problem(
             403,

@@ -1,15 +1,30 @@
-"""Access to the gateway from request handlers."""
+"""The keys under which a handler finds each service that it needs, in `request.app`."""
 
 from typing import Final
 
 from aiohttp import web
 
-from gateway.gateway import Gateway
-from node.api.server.calls import Call
+from gateway.core.chain import Chain
+from gateway.core.index_status import IndexStatus
+from gateway.epcis.service.supply import Supply
+from gateway.keys.inheritance import Inheritance
+from gateway.keys.service_keys import ServiceKeys
+from gateway.patients.repairs import PatientRepairs
+from gateway.repository.export.jobs import Exports
+from gateway.repository.store import ResourceStore
+from gateway.signin.apps.connections import Connections
+from gateway.signin.oidc.sessions import StaffSessions
+from gateway.signin.staff_names import StaffNames
 
-GATEWAY: Final = web.AppKey("gateway", Gateway)
-
-
-def gateway_of(call: Call) -> Gateway:
-    """Returns the gateway that serves `call`. Gateway routes exist only if the node has one."""
-    return call.request.app[GATEWAY]
+CHAIN: Final = web.AppKey[Chain]("chain")
+RESOURCES: Final = web.AppKey[ResourceStore]("resources")
+EXPORTS: Final = web.AppKey[Exports]("exports")
+REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
+IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")
+SUPPLY: Final = web.AppKey[Supply]("supply")
+EVENT_INDEX_STATUS: Final = web.AppKey[IndexStatus]("event_index_status")
+SERVICE_KEYS: Final = web.AppKey[ServiceKeys]("service_keys")
+INHERITANCE: Final = web.AppKey[Inheritance]("inheritance")
+CONNECTIONS: Final = web.AppKey[Connections]("connections")
+STAFF_NAMES: Final = web.AppKey[StaffNames]("staff_names")
+STAFF_SESSIONS: Final = web.AppKey[StaffSessions | None]("staff_sessions")

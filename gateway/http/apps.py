@@ -16,7 +16,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
 from gateway.fhir.supported import SUPPORTED
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import CONNECTIONS
 from gateway.http.fhir.context import BASE
 from gateway.signin.apps.registry import App
 from ledger import queries
@@ -155,7 +155,7 @@ async def authorize_app(call: Call) -> web.Response:
 @APP_ROUTES.route("GET /v1/apps", _PEOPLE, responds_with(AppList))
 async def list_apps(call: Call) -> web.Response:
     """Lists the apps that patients can connect at this node."""
-    apps = await call.backend.in_thread(gateway_of(call).connections.apps.current)
+    apps = await call.backend.in_thread(call.request.app[CONNECTIONS].apps.current)
     return call.reply(AppList(tuple(AppName(each, app.name) for each, app in apps.items())))
 
 
@@ -183,7 +183,7 @@ async def approve_app(call: Call) -> web.Response:
     consent = from_document(ApproveApp, await read_document(call.request), "body").consent
     approval = Approval(consent, caller.principal, caller.credential, request.scopes)
     uri, challenge = request.fields["redirect_uri"], request.fields["code_challenge"]
-    connections, code = gateway_of(call).connections, None
+    connections, code = call.request.app[CONNECTIONS], None
     if grantee_of(consent) == request.principal:
         code = await call.backend.in_thread(lambda: connections.open(approval, uri, challenge))
     if code is None:
@@ -212,7 +212,7 @@ async def _parse(call: Call, query: str) -> _Request:
     fields = dict(pairs)
     if len(query) > QUERY_BYTES_MAX or len(fields) != len(pairs):
         raise _invalid(f"the query repeats a parameter or exceeds {QUERY_BYTES_MAX} bytes")
-    apps = await call.backend.in_thread(gateway_of(call).connections.apps.current)
+    apps = await call.backend.in_thread(call.request.app[CONNECTIONS].apps.current)
     principal = next((each for each in apps if each.hex() == fields.get("client_id")), b"")
     entry = (
         await read_state(call, lambda it: queries.principal(it, principal)) if principal else None

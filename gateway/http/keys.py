@@ -10,7 +10,7 @@ from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey
 from chain.types import PrincipalId
 from client.errors import WalletError
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import SERVICE_KEYS, STAFF_NAMES
 from gateway.keys.service_keys import KeysDocument, ServiceKeys
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
@@ -38,7 +38,7 @@ async def get_gateway_keys(call: Call) -> web.Response:
 
     The gateway first switches to any new keys that have been registered on the ledger.
     """
-    service_keys = gateway_of(call).service_keys
+    service_keys = call.request.app[SERVICE_KEYS]
     await service_keys.activate_registered_keys()
     return call.reply(await call.backend.in_thread(service_keys.document))
 
@@ -66,7 +66,7 @@ async def prepare_organization_key(call: Call) -> web.Response:
 @KEY_ROUTES.route("GET /v1/gateway/staff-names", _OPERATE, responds_with(StaffNameList))
 async def list_staff_names(call: Call) -> web.Response:
     """Lists the names of this organization's staff, with their principal IDs."""
-    found = await call.backend.in_thread(gateway_of(call).staff_names.current)
+    found = await call.backend.in_thread(call.request.app[STAFF_NAMES].current)
     return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
 
 
@@ -80,7 +80,7 @@ def _require_administrator(call: Call) -> ServiceKeys:
             "only an administrator can generate new gateway keys",
             fix="sign in as an administrator of this organization",
         )
-    return gateway_of(call).service_keys
+    return call.request.app[SERVICE_KEYS]
 
 
 async def _reply_with_key(call: Call, public: Awaitable[Record]) -> web.Response:

@@ -17,7 +17,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.keys import check_public_key
 from chain.types import HEX, Milliseconds, PrincipalId, PublicKey
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import STAFF_SESSIONS
 from gateway.signin.oidc.provider import ProviderError
 from gateway.signin.oidc.sessions import SECRET_BYTES, StaffSessions
 from ledger.schema.identity import LeasedKind
@@ -88,7 +88,7 @@ class SignOut(Record, frozen=True):
 @OIDC_ROUTES.route("GET /auth/oidc", PUBLIC, responds_with(ProviderDocument))
 async def get_identity_provider(call: Call) -> web.Response:
     """Returns the OpenID Connect provider for staff sign-in."""
-    sessions = gateway_of(call).staff_sessions
+    sessions = call.request.app[STAFF_SESSIONS]
     return call.reply(ProviderDocument(None if sessions is None else sessions.issuer))
 
 
@@ -155,7 +155,7 @@ def _redirect(call: Call) -> str:
 @contextmanager
 def _sessions(call: Call) -> Iterator[StaffSessions]:
     """Yields the gateway's staff sessions and converts their exceptions to problem responses."""
-    sessions = gateway_of(call).staff_sessions
+    sessions = call.request.app[STAFF_SESSIONS]
     if sessions is None:
         fix = "sign in with a wallet, or configure [oidc] in node.toml"
         raise Problem(

@@ -13,7 +13,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
 from gateway.core.errors import ReadError
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import CHAIN, IDENTITY_FEEDS, REPAIRS, RESOURCES
 from gateway.http.records import read_problem
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
@@ -137,8 +137,8 @@ async def list_duplicates(call: Call) -> web.Response:
     if call.authenticated.kind != "service":
         caller = call.authenticated.principal.hex()
         _LOG.info("%s asked the gateway for duplicates of a patient", caller)
-    await gateway_of(call).indexed()
-    known = gateway_of(call).known_patients
+    await call.request.app[RESOURCES].index_status.wait_until_current()
+    known = call.request.app[RESOURCES].known_patients
 
     def readable() -> Duplicates:
         found = known.duplicates(patient or None)
@@ -166,21 +166,23 @@ async def merge_patients(call: Call) -> web.Response:
     A privacy officer must approve, unless an admission feed merges two patients without keys.
     """
     body = from_document(Merge, await read_document(call.request))
-    gateway, caller = gateway_of(call), call.authenticated
-    is_feed = caller.kind == "service" and caller.principal in gateway.identity_feeds
+    store, caller = call.request.app[RESOURCES], call.authenticated
+    is_feed = caller.kind == "service" and caller.principal in call.request.app[IDENTITY_FEEDS]
     pair = (body.patient, body.into)
 
     async def merge(token: bytes) -> bytes:
-        await gateway.indexed()
+        await store.index_status.wait_until_current()
         # Comparing reveals content, so a denied caller skips it and gets the ledger's rejection.
         records = await call.backend.in_thread(lambda: _readable_patients(call, *pair))
         if records is not None:
-            await gateway.reader.open(Requester(caller.principal, "TREAT"), records)
-            await call.backend.in_thread(lambda: gateway.known_patients.check_mergeable(*pair))
-        return await gateway.repairs.merge(*pair, None if is_feed else caller.principal, token)
+            await store.reader.open(Requester(caller.principal, "TREAT"), records)
+            await call.backend.in_thread(lambda: store.known_patients.check_mergeable(*pair))
+        return await call.request.app[REPAIRS].merge(
+            *pair, None if is_feed else caller.principal, token
+        )
 
     with _as_problems():
-        return _proposed(call, await gateway.fence.run(merge))
+        return _proposed(call, await store.fence.run(merge))
 
 
 @PATIENT_ROUTES.route(
@@ -199,14 +201,14 @@ async def join_patients(call: Call) -> web.Response:
     patient has either agreed or had time to object.
     """
     body = from_document(Merge, await read_document(call.request))
-    gateway, caller = gateway_of(call), call.authenticated.principal
-    join = partial(gateway.repairs.join, body.patient, body.into, caller)
+    store, caller = call.request.app[RESOURCES], call.authenticated.principal
+    join = partial(call.request.app[REPAIRS].join, body.patient, body.into, caller)
     with _as_problems():
-        return _proposed(call, await gateway.fence.run(join))
+        return _proposed(call, await store.fence.run(join))
 
 
 def _proposed(call: Call, change: bytes) -> web.Response:
-    entry = IDENTITY_CHANGE.get(decoded(gateway_of(call).chain.state), change)
+    entry = IDENTITY_CHANGE.get(decoded(call.request.app[CHAIN].state), change)
     assert entry is not None, "a committed identity change is missing from the state"
     return call.reply(ProposedMerge(change, entry.status))
 
@@ -224,19 +226,21 @@ async def separate_patients(call: Call) -> web.Response:
     A privacy officer must approve. The gateway then moves the second person's records.
     """
     body = from_document(Separate, await read_document(call.request))
-    gateway, caller = gateway_of(call), call.authenticated.principal
-    separate = partial(gateway.repairs.separate, body.patient, body.other, body.records, caller)
+    store, caller = call.request.app[RESOURCES], call.authenticated.principal
+    separate = partial(
+        call.request.app[REPAIRS].separate, body.patient, body.other, body.records, caller
+    )
     with _as_problems():
-        proposed = await gateway.fence.run(separate)
+        proposed = await store.fence.run(separate)
     return call.reply(ProposedSeparation(*proposed))
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
     """Returns the IDs of this organization's Patient records for the pseudonyms `*patients`, or
     None if the caller may not read one of those records. Blocking."""
-    gateway = gateway_of(call)
-    records = [record for each in patients for record, _ in gateway.persons.patients_of(each)]
-    with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
+    store = call.request.app[RESOURCES]
+    records = [record for each in patients for record, _ in store.persons.patients_of(each)]
+    with store.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
         decisions = map(rules.decision, records)
         return records if all(each is None or each.permit for each in decisions) else None
 

@@ -14,7 +14,7 @@ from client.errors import NotARecipient, Tampered
 from client.models.paging import GoodsPage, Page
 from client.models.supply import Dispensing
 from client.redacted import Redacted
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import CHAIN, SUPPLY
 from gateway.http.records import NoteDocument
 from ledger.ids import organization_owner
 from ledger.supply.queries import quality
@@ -77,12 +77,11 @@ async def find_recall_patients(call: Call) -> web.Response:
 
     The patient IDs in the request are not stored.
     """
-    gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = from_document(Candidates, parse_json(body)).patients
-    page = await dispensings_of(call, gateway.chain.member)
-    opened = await gateway.supply.events.open([each.number for each in page.items])
-    keys = tag_keys(gateway.chain.wallet)
+    page = await dispensings_of(call, call.request.app[CHAIN].member)
+    opened = await call.request.app[SUPPLY].events.open([each.number for each in page.items])
+    keys = tag_keys(call.request.app[CHAIN].wallet)
 
     def search() -> dict[int, str | None]:
         return {
@@ -109,18 +108,18 @@ async def find_recall_patients(call: Call) -> web.Response:
 )
 async def read_recall_note(call: Call) -> web.Response:
     """Decrypts the note attached to a recall."""
-    chain = gateway_of(call).chain
+    chain = call.request.app[CHAIN]
 
     recall = await read_state(call, lambda state: quality.recall(state, call.arguments["id"]))
     if recall is not None and recall.note is not None:
-        await gateway_of(call).chain.obtain([recall.note])
+        await chain.obtain([recall.note])
 
     def opened() -> str | None:
         if recall is None or recall.note is None:
             return None
         author = organization_owner(recall.organization)
         try:
-            raw = gateway_of(call).chain.attachments.read(recall.note)
+            raw = chain.attachments.read(recall.note)
             return open_note(raw, chain.network.chain_id, author, chain.wallet.keyring())
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None

@@ -16,7 +16,7 @@ from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
-from gateway.http.app_keys import gateway_of
+from gateway.http.app_keys import CHAIN, INHERITANCE, RESOURCES
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from gateway.repository import errors
@@ -86,12 +86,14 @@ async def read_reference(call: Call) -> web.Response:
     Only the record's readers may learn this hash, so the request is logged as a read.
     """
     opened = await _read_record(call)
-    found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
+    found = await call.backend.in_thread(
+        lambda: document_reference(call.request.app[RESOURCES], opened)
+    )
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 
 async def _read_record(call: Call) -> Opened:
-    reader = gateway_of(call).reader
+    reader = call.request.app[RESOURCES].reader
     requester = Requester(call.authenticated.principal, call.arguments["purpose"])
     record: bytes = call.arguments["id"]
     version: int | None = call.arguments["version"]
@@ -118,7 +120,7 @@ async def read_note(call: Call) -> web.Response:
     Privacy officers may read any note, other staff only care plan responses, and suspended callers
     none.
     """
-    chain, inheritance = gateway_of(call).chain, gateway_of(call).inheritance
+    chain, inheritance = call.request.app[CHAIN], call.request.app[INHERITANCE]
     patient, digest = call.arguments["owner"], call.arguments["hash"]
     if not call.may(Scope.LEDGER_AUDIT) and not await _is_care_plan_response(call, patient, digest):
         raise not_found("note", "path.hash")
@@ -143,7 +145,7 @@ async def read_note(call: Call) -> web.Response:
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
-    await gateway_of(call).chain.obtain([digest])
+    await chain.obtain([digest])
     text = await call.backend.in_thread(opened)
     return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 

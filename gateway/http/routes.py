@@ -1,14 +1,12 @@
-"""Collects the gateway's routes, including FHIR R4 and EPCIS 2.0, into an API extension."""
+"""Collects the gateway's routes, including FHIR R4 and EPCIS 2.0."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
 from aiohttp import web
 
-from gateway.gateway import Gateway
 from gateway.http.accesses import ACCESS_ROUTES
-from gateway.http.app_keys import GATEWAY, gateway_of
+from gateway.http.app_keys import RESOURCES
 from gateway.http.apps import APP_ROUTES
 from gateway.http.epcis import context as epcis_context
 from gateway.http.epcis import errors as epcis_errors
@@ -21,8 +19,7 @@ from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
 from node.api.server.calls import Call
-from node.api.server.dispatch import API
-from node.api.server.routing import Extension, Route
+from node.api.server.routing import Route
 
 
 def _await_complete_index(route: Route) -> Route:
@@ -33,13 +30,13 @@ def _await_complete_index(route: Route) -> Route:
         return route
 
     async def respond(call: Call) -> web.StreamResponse:
-        await gateway_of(call).index_status.wait_until_complete()
+        await call.request.app[RESOURCES].index_status.wait_until_complete()
         return await route.respond(call)
 
     return replace(route, respond=respond)
 
 
-_ROUTES: Final = (
+GATEWAY_ROUTES: Final = (
     *(_await_complete_index(route) for route in FHIR_ROUTES),
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
@@ -50,23 +47,5 @@ _ROUTES: Final = (
     *APP_ROUTES,
     *ACCESS_ROUTES,
 )
-
-
-def extension_of(gateway: Gateway) -> Extension:
-    """Returns the API extension with all routes of `gateway`."""
-
-    def attach(app: web.Application) -> None:
-        app[GATEWAY] = gateway
-        app[API].apps = gateway.connections
-        app[API].serial_key = gateway.supply.products.key
-
-    async def reindex() -> Mapping[str, int]:
-        records = await gateway.record_index.rebuild()
-        return {"records": records, "events": await gateway.supply.indexer.rebuild()}
-
-    return Extension(
-        _ROUTES,
-        {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond},
-        attach,
-        reindex,
-    )
+ERROR_FORMATS: Final = {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond}
+"""The function that formats the errors below each base path."""

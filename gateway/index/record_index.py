@@ -24,8 +24,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
-from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
-from gateway.core.turns import Claims, Turns
+from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
 from gateway.fhir.identity import RECORD_BYTES, to_pseudonym, to_record
@@ -51,7 +50,6 @@ from gateway.patients.persons import Persons
 from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
-from gateway.records.reading import Opened
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.access.task_queries import aliases_of
@@ -142,10 +140,6 @@ class RecordIndex:
         self.inventory = Inventory(self._chain, self.known)
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
-        self.conditional = Turns()
-        """The lock that makes FHIR conditional creates run one at a time, to prevent duplicates."""
-        self.names = Claims()
-        """The locks on the client-assigned ids that are being created."""
 
     def __len__(self) -> int:
         with self._database.reading() as rows:
@@ -207,42 +201,6 @@ class RecordIndex:
             raise InvalidMessage("hl7v2.too_large", "identifier", "an identifier is too long")
         with self._database.reading() as rows:
             return self._index.with_identifier(rows, resource_type, identifier, owner)
-
-    async def open_own(
-        self, versions: Sequence[tuple[bytes, int | None]]
-    ) -> list[Opened | ReadError]:
-        """Decrypts this organization's own records, given as (record ID, version number or None for
-        the latest). The reads are neither authorized nor logged, so the content must not be
-        disclosed to anyone. Raises `Busy` or `Unavailable` if this node lacks a key or content."""
-        state, key_of = self._chain.state, cache(self._key)
-
-        def entry_of(record: bytes, version: int | None) -> RecordEntry:
-            last = queries.record(state, record)
-            entry = last if version is None else queries.record_version(state, record, version)
-            assert entry is not None, "the record version must exist"
-            assert entry.organization == self._chain.member, "only the author reads unlogged"
-            return entry
-
-        def opened(record: bytes, entry: RecordEntry) -> Opened | ReadError:
-            if entry.retracted:
-                return Retracted()
-            if (key := key_of(name_of(record, entry))) is None:
-                return Unreadable("record.no_key")
-            try:
-                parts = self._contents.open(Sealed(record, entry, key))
-            except Unavailable:
-                raise
-            except ReadError as error:
-                return error
-            return Opened(record, entry, key.name, *parts, None, None)
-
-        if not versions:
-            return []
-        found = await self._chain.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
-        hashes = ciphertexts(entry for _, entry in found)
-        await self._chain.obtain(hashes, required=False)
-        with self._chain.reading(hashes):
-            return await self._chain.in_thread(lambda: [opened(*each) for each in found])
 
     def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
         """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
@@ -422,7 +380,8 @@ class RecordIndex:
             found = islice(state.scan(RECORD.prefix, start), BATCH_RECORDS_MAX)
             return [key.removeprefix(RECORD.prefix) for key, _ in found]
 
-    def _key(self, name: CategoryName) -> CategoryKey | None:
+    def key_of(self, name: CategoryName) -> CategoryKey | None:
+        """Returns a category key, or None if it is lost. Raises `Busy` until it is downloaded."""
         is_fetched = self._keyring.is_fetched(name)
         try:
             key = self._keyring.search(name)
@@ -437,7 +396,7 @@ class RecordIndex:
         self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
     ) -> None:
         items: list[IndexItem] = []
-        size, key_of = 0, cache(self._key)
+        size, key_of = 0, cache(self.key_of)
         for record, entry in records:
             if size >= BATCH_BYTES:
                 self.add(items)

@@ -145,6 +145,11 @@ class KeyRotator(BlockConsumer):
 
     # Rotations before a write.
 
+    def at_hand(self, names: Sequence[CategoryName]) -> dict[CategoryName, CategoryKey]:
+        """Returns those of the keys `names` that can encrypt new records right away. Blocking."""
+        overdue, current = self._inspect(names)
+        return {} if overdue else {it: key for it in current if (key := self._keyring.kept(it))}
+
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
         """Returns the keys that encrypt new records in the categories of `names`, after any
         rotation.

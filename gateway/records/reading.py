@@ -196,13 +196,14 @@ class AuditedReader:
         wanted = tuple(dict.fromkeys(versions))
         limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
         limit = list if to_move else self._apply_size_limit
-        outcomes = await self._execute(
+        owners = {owner_of(record) for record, _ in wanted}
+        logged = await self._log(
             requester,
-            {owner_of(record) for record, _ in wanted},
+            owners,
             lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
-            list,
-            may_repeat=not to_move,
+            may_repeat=not to_move and await self._may_repeat(requester, owners),
         )
+        outcomes = await self._open(logged, list, is_limited=not to_move)
         found = dict(zip(wanted, outcomes, strict=True))
         return tuple(found[each] for each in versions)
 
@@ -215,12 +216,19 @@ class AuditedReader:
     ) -> T:
         """Logs an access, decrypts one version of `record`, and returns the result of calling `use`
         on it. `use` runs in the thread that decrypted the record."""
-        return await self._execute(
-            requester,
-            [owner_of(record)],
-            lambda permissions: self._apply_size_limit([permissions.plan(record, version)]),
-            lambda outcomes: use(*_all_opened(outcomes)),
-        )
+        owners = [owner_of(record)]
+        # After a recent read, a quorum confirms that this node knows of every revocation.
+        may_repeat = await self._may_repeat(requester, owners)
+
+        # Decide from the patient's consents.
+        def decide(permissions: Permissions) -> list[ReadPlan | ReadError]:
+            return self._apply_size_limit([permissions.plan(record, version)])
+
+        # Commit an `access.log` action, or add a repeated read to the local log.
+        logged = await self._log(requester, owners, decide, may_repeat=may_repeat)
+
+        # Obtain the ciphertext, wait for the author's `key.grant` if necessary, and decrypt.
+        return await self._open(logged, lambda outcomes: use(*_all_opened(outcomes)))
 
     async def open_groups(
         self,
@@ -397,23 +405,6 @@ class AuditedReader:
                 return query(permissions)
 
         return await self._chain.in_thread(work)
-
-    async def _execute(
-        self,
-        requester: Requester,
-        owners: Collection[bytes],
-        planner: _Planner,
-        use: Callable[[Sequence[_Outcome]], T],
-        *,
-        may_repeat: bool = True,
-    ) -> T:
-        """Authorizes, logs and decrypts the reads that `planner` chooses among the records of
-        `owners`, and returns the result of calling `use` on them. Without `may_repeat`, no read
-        counts as a repeated read, and their total size is not limited. Raises `Busy` if content
-        cannot be fetched, rather than leaving it out."""
-        is_current = may_repeat and await self._may_repeat(requester, owners)
-        logged = await self._log(requester, owners, planner, may_repeat=is_current)
-        return await self._open(logged, use, is_limited=may_repeat)
 
     async def _open(
         self,

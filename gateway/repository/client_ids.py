@@ -28,10 +28,10 @@ from gateway.fhir.references import relative
 from gateway.fhir.rewriting import Target, Use, rewrite
 from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.search.query import Query, parse_query
-from gateway.gateway import Gateway
-from gateway.http.fhir.context import RequestContext
 from gateway.index.erased_names import is_erased_record
+from gateway.repository.context import Context
 from gateway.repository.errors import ledger_only
+from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.ids import SUFFIX_BYTES, new_record_id, owner_of
@@ -52,39 +52,39 @@ def is_client_id(fhir_id: str) -> bool:
     return bool(ID.match(fhir_id)) and to_record(fhir_id) is None and to_pseudonym(fhir_id) is None
 
 
-def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
+def ledger_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
     """Returns the ledger id for the client-assigned id `fhir_id`, or `fhir_id` itself if it is
     unknown. If several records have had that id, prefers one that is not deleted. Blocking."""
     if not is_client_id(fhir_id):
         return fhir_id
-    records = gateway.record_index.with_suffix([_suffix(gateway, resource_type, fhir_id)])
-    return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
+    records = store.record_index.with_suffix([_suffix(store, resource_type, fhir_id)])
+    return record_id(max(records, key=partial(_is_current, store))) if records else fhir_id
 
 
-def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
+def readable_id(context: Context, resource_type: str, fhir_id: str) -> str:
     """Returns the ledger id for the client-assigned id `fhir_id`. If the caller may not read the
     record, returns `fhir_id` unchanged, because resolving it would reveal the record's type. The id
     of a Patient always resolves, just as a lookup by patient number does."""
-    found = ledger_id(context.gateway, resource_type, fhir_id)
+    found = ledger_id(context.store, resource_type, fhir_id)
     if found == fhir_id or resource_type == "Patient":
         return found
     return found if context.may_read(bytes.fromhex(found)) else fhir_id
 
 
-def records_of(gateway: Gateway, names: Iterable[Name]) -> dict[Name, list[bytes]]:
+def records_of(store: ResourceStore, names: Iterable[Name]) -> dict[Name, list[bytes]]:
     """Maps each (resource type, client-assigned id) in `names` to the records that have had it,
     including deleted ones. Unused names are omitted. Blocking."""
-    named = {_suffix(gateway, *each): each for each in names}
+    named = {_suffix(store, *each): each for each in names}
     found: dict[Name, list[bytes]] = {}
-    for record in gateway.record_index.with_suffix(list(named)) if named else ():
+    for record in store.record_index.with_suffix(list(named)) if named else ():
         found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
     return found
 
 
-def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
+def exists(store: ResourceStore, resource_type: str, own_id: str) -> bool:
     """Returns whether a non-deleted resource has the client-assigned id `own_id`. Blocking."""
-    record = to_record(ledger_id(gateway, resource_type, own_id))
-    return record is not None and _is_current(gateway, record)
+    record = to_record(ledger_id(store, resource_type, own_id))
+    return record is not None and _is_current(store, record)
 
 
 def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
@@ -96,7 +96,7 @@ def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
     }
 
 
-def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
+def check_unused(store: ResourceStore, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
     """Checks that the client-assigned ids in `named` are available for new resources, and maps each
     to the deleted records that once had it. Blocking.
 
@@ -105,22 +105,22 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
     """
     if not named:
         return {}
-    state = decoded(gateway.chain.state)
+    state = decoded(store.chain.state)
     # The index is read first, because an erasure moves a name from there to the erased ones.
     aliases = {("Basic", PATIENT_ALIAS + it[1]): it for it in named if it[0] == "Patient"}
-    earlier, aliased = records_of(gateway, named), records_of(gateway, aliases)
-    names = {_suffix(gateway, *it): aliases.get(it, it) for it in (*named, *aliases)}
+    earlier, aliased = records_of(store, named), records_of(store, aliases)
+    names = {_suffix(store, *it): aliases.get(it, it) for it in (*named, *aliases)}
     erased = {
         names[suffix]: "patient.erased" if is_patient else "record.erased"
-        for suffix, is_patient in gateway.record_index.erased_among(list(names)).items()
+        for suffix, is_patient in store.record_index.erased_among(list(names)).items()
     }
     for name, records in earlier.items():
-        if any(_is_current(gateway, each) for each in records):
+        if any(_is_current(store, each) for each in records):
             raise Rejected(VERSION_CONFLICT, "record")
         if any(is_erased_record(state, each) for each in records):
             erased.setdefault(name, "record.erased")
     for alias, records in aliased.items():
-        if any(is_erased_record(state, it) or _outlives_patient(gateway, it) for it in records):
+        if any(is_erased_record(state, it) or _outlives_patient(store, it) for it in records):
             erased.setdefault(aliases[alias], "record.erased")
     text, fix = "the record with this id was erased", "do not send the resource again"
     issues = [
@@ -132,47 +132,45 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
     return earlier
 
 
-def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
+def _outlives_patient(store: ResourceStore, alias: bytes) -> bool:
     """Returns whether the record `alias` still exists although its Patient has been erased. An
     import writes such a record to give an existing Patient an additional client-assigned id."""
-    state = decoded(gateway.chain.state)
+    state = decoded(store.chain.state)
     owners = same_person(state, owner_of(alias))
-    patients = (record for each in owners for record, _ in gateway.persons.patients_of(each))
+    patients = (record for each in owners for record, _ in store.persons.patients_of(each))
     return (
-        _is_current(gateway, alias)
+        _is_current(store, alias)
         and any(ERASURE.page(state, each, 1) for each in owners)
         and all(is_erased_record(state, each) for each in patients)
     )
 
 
 def new_record(
-    gateway: Gateway, owner: bytes, resource_type: str, own_id: str, random: Random
+    store: ResourceStore, owner: bytes, resource_type: str, own_id: str, random: Random
 ) -> bytes:
     """Returns a new record id that encodes the client-assigned id `own_id`. It is partly random,
     because a client may reuse `own_id` after a delete, but a record id can be used only once."""
     fresh = random(16 - SUFFIX_BYTES)
-    return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
+    return new_record_id(owner, fresh + _suffix(store, resource_type, own_id))
 
 
-def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
+def _suffix(store: ResourceStore, resource_type: str, own_id: str) -> bytes:
     name = f"{resource_type}/{own_id}".encode()
-    return hmac.digest(gateway.vault.derive_for_ids(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
+    return hmac.digest(store.vault.derive_for_ids(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
 
 
-def _is_current(gateway: Gateway, record: bytes) -> bool:
-    state = decoded(gateway.chain.state)
+def _is_current(store: ResourceStore, record: bytes) -> bool:
+    state = decoded(store.chain.state)
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
 
 
-def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
+def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:
     """Replaces client-assigned ids with ledger ids in the request URLs of bundle `entries`. A PUT
     that creates a resource has no ledger id yet, so its id becomes None. Blocking."""
-    gateway, resolved, seen = context.gateway, [], set()
+    store, resolved, seen = context.store, [], set()
     requests = (each.request for each in entries if each.request)
-    used = records_of(
-        gateway, ((it.type, it.id) for it in requests if it.id and is_client_id(it.id))
-    )
+    used = records_of(store, ((it.type, it.id) for it in requests if it.id and is_client_id(it.id)))
     for entry in entries:
         request = entry.request
         if request is not None and request.method != "POST":
@@ -182,7 +180,7 @@ def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entr
         if request is not None and request.id is not None and is_client_id(request.id):
             records = used.get((request.type, request.id), ())
             found = (
-                next((record_id(it) for it in records if _is_current(gateway, it)), None)
+                next((record_id(it) for it in records if _is_current(store, it)), None)
                 if request.method == "PUT"
                 else readable_id(context, request.type, request.id)
             )
@@ -190,9 +188,9 @@ def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entr
         elif request is not None and request.method == "PUT" and request.query is not None:
             claimed = (entry.resource or {}).get("id")
             if isinstance(claimed, str):
-                request = replace(request, claimed_id=ledger_id(gateway, request.type, claimed))
+                request = replace(request, claimed_id=ledger_id(store, request.type, claimed))
                 # If nothing matches, the resource is created with this id (FHIR R4 §3.1.0.4.3).
-                if is_client_id(claimed) and not exists(gateway, request.type, claimed):
+                if is_client_id(claimed) and not exists(store, request.type, claimed):
                     request = replace(request, own_id=claimed)
         if request is not None and request.own_id is not None:
             if (request.type, request.own_id, request.rest) in seen:
@@ -203,9 +201,9 @@ def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entr
     return resolved
 
 
-def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
+def resolve_references(context: Context, entries: Sequence[Entry]) -> list[Entry]:
     """Replaces client-assigned ids with ledger ids in references to stored resources. Blocking."""
-    base, look_up = context.base, cache(partial(_target_id, context.gateway))
+    base, look_up = context.caller.base, cache(partial(_target_id, context.store))
     inside = {
         (each.resource["resourceType"], each.resource.get("id"))
         for each in entries
@@ -235,16 +233,16 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
     return [resolved(each) for each in entries]
 
 
-def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
+def _target_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
     """Returns the ledger id for `fhir_id`, a client-assigned id in a reference, or `fhir_id` itself
     if it is unknown. Also resolves the additional ids that imports give to existing Patients."""
-    found = ledger_id(gateway, resource_type, fhir_id)
+    found = ledger_id(store, resource_type, fhir_id)
     if found != fhir_id or resource_type != "Patient" or not is_client_id(fhir_id):
         return found
-    alias = to_record(ledger_id(gateway, "Basic", PATIENT_ALIAS + fhir_id))
-    if alias is None or not _is_current(gateway, alias):
+    alias = to_record(ledger_id(store, "Basic", PATIENT_ALIAS + fhir_id))
+    if alias is None or not _is_current(store, alias):
         return fhir_id
-    patients = gateway.persons.patients_of(owner_of(alias))
+    patients = store.persons.patients_of(owner_of(alias))
     return min((record_id(each) for each, _ in patients), default=owner_of(alias).hex())
 
 
@@ -255,7 +253,7 @@ def _is_from_elsewhere(entry: Entry, base: str) -> bool:
 
 
 def parse_search(
-    context: RequestContext,
+    context: Context,
     resource_type: str,
     pairs: Sequence[tuple[str, str]],
     *,
@@ -266,7 +264,7 @@ def parse_search(
     If `lenient`, unknown parameters are ignored. Paging links keep the client's ids, because a
     ledger id reveals the patient's pseudonym.
     """
-    gateway = context.gateway
+    store = context.store
     look_up = cache(partial(readable_id, context))
 
     def id_of(kind: str, name: str) -> str:
@@ -281,9 +279,9 @@ def parse_search(
     return parse_query(
         resource_type,
         pairs,
-        gateway.chain.clock.wall_ms(),
+        store.chain.clock.wall_ms(),
         lenient=lenient,
-        base=context.base,
-        zone=gateway.time_zone,
+        base=context.caller.base,
+        zone=store.time_zone,
         id_of=id_of,
     )

@@ -15,7 +15,7 @@ from gateway.fhir.planning import EntryNames, Lookup
 from gateway.fhir.search.operands import split
 from gateway.fhir.search.parameters import TYPES, find_parameter
 from gateway.fhir.search.query import decode_pairs
-from gateway.http.fhir.context import RequestContext
+from gateway.repository.context import Context
 from gateway.repository.search_results import match_conditions
 
 DEPTH_MAX: Final = 8
@@ -31,7 +31,7 @@ class _Unresolved(Exception):  # noqa: N818 - internal control flow
 
 
 async def match_entries(
-    context: RequestContext,
+    context: Context,
     entries: Sequence[Entry],
     conditions: Mapping[Lookup, Entry],
     people: People,

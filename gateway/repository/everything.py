@@ -12,20 +12,20 @@ from typing import Final
 from client.fhir_json import Number, Value
 from gateway.core.errors import Denied, Erased, TooLarge, Unavailable, Unknown
 from gateway.fhir.identity import to_owner
+from gateway.fhir.names import Resource
 from gateway.fhir.search.criteria import Criterion
 from gateway.fhir.search.index import Position, SearchResult
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.query import PAGE
-from gateway.fhir.supported import LASTING_TYPES, SUPPORTED
-from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.inputs import Inputs
-from gateway.http.fhir.reads import known_type, resolved_id
-from gateway.http.fhir.searches import search_entry, warning_entries
+from gateway.fhir.supported import LASTING_TYPES, SUPPORTED, known_type
 from gateway.index.search.search import Compartment
 from gateway.records.reading import Opened
 from gateway.repository.client_ids import parse_search
+from gateway.repository.context import Context
 from gateway.repository.errors import unknown
+from gateway.repository.inputs import Inputs
 from gateway.repository.limits import EVERYTHING_RECORDS_MAX
+from gateway.repository.resolving import resolved_id
 from gateway.repository.resources import to_response_resource
 from gateway.repository.search_results import (
     ATTEMPTS_MAX,
@@ -36,11 +36,12 @@ from gateway.repository.search_results import (
     opened_for,
     read_page,
 )
+from gateway.repository.searchsets import search_entry, warning_entries
 from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.schema.record import RECORD
 
-_PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
+PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
 _CARE_DATES: Final = (
     "period",
     "date",
@@ -78,10 +79,9 @@ class _Page:
     is_whole: bool
 
 
-async def everything(context: RequestContext) -> Resource:
-    """Handles `Patient/{id}/$everything` by GET or POST."""
-    owner = await patient_of(context, context.call.arguments["id"])
-    inputs = await Inputs.of(context, _PARAMETERS)
+async def everything(context: Context, fhir_id: str, inputs: Inputs) -> Resource:
+    """Returns a page of the records of the Patient `fhir_id`, as a Bundle."""
+    owner = await patient_of(context, fhir_id)
     values = inputs.values
     ends = (("start", "eb"), ("end", "sa"))
     parameters = _Parameters(
@@ -95,20 +95,18 @@ async def everything(context: RequestContext) -> Resource:
     return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
 
 
-async def patient_of(context: RequestContext, name: str) -> bytes:
+async def patient_of(context: Context, name: str) -> bytes:
     """Returns the pseudonym of the Patient with the id `name`. Raises `FhirProblem` (404), or
     `Erased` if the patient was erased."""
     fhir_id = await resolved_id(context, "Patient", name)
     owner = to_owner(fhir_id)
-    if owner is None or queries.organization_of_owner(context.gateway.chain.state, owner):
+    if owner is None or queries.organization_of_owner(context.store.chain.state, owner):
         raise unknown()
     await context.in_thread(partial(check_not_separated, context, fhir_id))
     return owner
 
 
-async def _page(
-    context: RequestContext, parameters: _Parameters, position: Position | None
-) -> _Page:
+async def _page(context: Context, parameters: _Parameters, position: Position | None) -> _Page:
     for _ in range(ATTEMPTS_MAX):
         if position is None:
             opened = await open_patient(context, parameters.owner, parameters.count)
@@ -128,17 +126,17 @@ async def _page(
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
-async def open_patient(context: RequestContext, patient: bytes, count: int) -> dict[bytes, Opened]:
+async def open_patient(context: Context, patient: bytes, count: int) -> dict[bytes, Opened]:
     """Decrypts and indexes every record of the patient that the caller may see, including those
     under merged pseudonyms. Logs one access per category and author. If there are more records than
     the page size `count`, decrypts only those that are not indexed yet."""
 
     def needed(owner: bytes) -> tuple[bytes, ...] | None:
-        with context.gateway.chain.snapshot() as state:
+        with context.store.chain.snapshot() as state:
             is_long = len(RECORD.page(state, owner, count + 1)) > count
         return context.missing(owner) if is_long else None
 
-    reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
+    reader, covering = context.store.reader, context.store.record_index.inventory.covering
     persons = await context.pseudonyms([patient])
     opened: list[Opened] = []
     denied: list[Denied | Erased] = []
@@ -161,17 +159,20 @@ async def open_patient(context: RequestContext, patient: bytes, count: int) -> d
 
 
 def _records(
-    context: RequestContext, parameters: _Parameters, position: Position | None
+    context: Context, parameters: _Parameters, position: Position | None
 ) -> tuple[SearchResult, bool]:
     outside = dict(_outside(context, parameters)) if parameters.outside else {}
     with context.view() as view:
-        owners, may_read = same_person(view.state, parameters.owner), partial(context.may, "r")
+        owners, may_read = (
+            same_person(view.state, parameters.owner),
+            partial(context.caller.may, "r"),
+        )
         wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
         is_whole = all(map(view.permissions.covers_whole_record, owners))
         return view.compartment(wanted, parameters.count, position), is_whole
 
 
-def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
+def _outside(context: Context, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
     """Yields (resource type, search criterion) pairs that match the resources to exclude from
     `$everything`, because their clinical date is not between the request's `start` and `end`."""
     for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
@@ -181,7 +182,7 @@ def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple
             yield each, parse_search(context, each, [(name, parameters.outside)]).criteria[0]
 
 
-def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resource:
+def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
     bundle: Resource = {
         "resourceType": "Bundle",
         "type": "searchset",
@@ -191,7 +192,7 @@ def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resourc
     if not page.is_whole:
         bundle["meta"] = {"tag": [{"system": "urn:medlock:access", "code": "partial"}]}
     entries: list[Value] = [
-        search_entry(context, to_response_resource(context.gateway, page.opened[each]), "match")
+        search_entry(context, to_response_resource(context.store, page.opened[each]), "match")
         for each in page.records
     ]
     entries += warning_entries(context)

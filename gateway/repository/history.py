@@ -1,4 +1,4 @@
-"""Serves `_history`: the versions of one resource, one type or all types (FHIR R4 §3.1.0.12).
+"""Lists the versions of one resource, one type or all types (FHIR R4 §3.1.0.12).
 
 Access to every returned version is checked and logged. The history of a type, or of all types,
 reveals which resources exist, so it is restricted like a search.
@@ -13,27 +13,21 @@ from typing import Final
 from client.fhir_json import Number, Value
 from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.identity import etag, instant, record_id
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import outcome as operation_outcome
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
-from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.inputs import Inputs
-from gateway.http.fhir.reads import (
-    check_interaction,
-    known_type,
-    opened_resource,
-    resolve_record,
-    type_and_id,
-)
-from gateway.http.fhir.searches import searchable_types
 from gateway.records.reading import Opened
 from gateway.repository import errors, patient_searches
+from gateway.repository.context import Context
+from gateway.repository.inputs import Inputs
 from gateway.repository.limits import HISTORY_VERSIONS_MAX
+from gateway.repository.resolving import opened_resource, resolve_record
 from gateway.repository.resources import to_response_resource
 from ledger import queries
 from ledger.state import StateReader
 
-_PARAMETERS: Final = ("_at", "_count", "_since", "_page")
+PARAMETERS: Final = ("_at", "_count", "_since", "_page")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,17 +59,16 @@ class _Selection:
         return every[first : before(self.at.high)]
 
 
-async def instance_history(context: RequestContext) -> Resource:
-    """Handles `GET Type/id/_history`."""
-    resource_type, fhir_id = type_and_id(context)
-    check_interaction(resource_type, "history-instance", "http.type")
-    inputs = await Inputs.of(context, _PARAMETERS)
+async def of_resource(
+    context: Context, resource_type: str, fhir_id: str, inputs: Inputs
+) -> Resource:
+    """Returns a page of the versions of one resource."""
     wanted, position = _Selection.of(inputs), inputs.position()
     record = await resolve_record(context, resource_type, fhir_id)
-    reader = context.gateway.reader
+    reader = context.store.reader
 
     def fetch() -> tuple[range, int]:
-        with context.gateway.chain.snapshot() as state:
+        with context.store.chain.snapshot() as state:
             current = queries.record(state, record)
             if current is None:
                 raise errors.unknown()
@@ -97,21 +90,15 @@ async def instance_history(context: RequestContext) -> Resource:
             raise each
         await context.in_thread(partial(parsed, each))
     following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
-    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
+    bundle = await context.in_thread(lambda: _bundle(context, inputs.path, page, outcomes))
     return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}
 
 
-async def type_history(context: RequestContext) -> Resource:
-    """Handles `GET Type/_history` and `GET _history`."""
-    if "type" in context.call.arguments:
-        types: Sequence[str] = [known_type(context.call.arguments["type"])]
-        check_interaction(types[0], "history-type", "http.type")
-    else:
-        types = searchable_types(context)
+async def of_types(context: Context, types: Sequence[str], inputs: Inputs) -> Resource:
+    """Returns a page of the versions of all resources of `types`."""
     patient_searches.check_history(context, types)
-    inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Selection.of(inputs), inputs.position()
-    await context.gateway.index_status.wait_until_resumed()
+    await context.store.index_status.wait_until_resumed()
     if context.searchable is None:
         await context.confirm_consents()
 
@@ -119,7 +106,7 @@ async def type_history(context: RequestContext) -> Resource:
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position)
         context.omitted.changed = found.changed
-        with context.gateway.chain.snapshot() as state:
+        with context.store.chain.snapshot() as state:
             page = [
                 each
                 for each in found.versions
@@ -129,19 +116,17 @@ async def type_history(context: RequestContext) -> Resource:
 
     page, following = await context.in_search_thread(fetch)
     outcomes = await _opened(context, page)
-    bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
+    bundle = await context.in_thread(lambda: _bundle(context, inputs.path, page, outcomes))
     return {**bundle, "link": inputs.links(following)}
 
 
-async def _opened(
-    context: RequestContext, page: Sequence[Version]
-) -> dict[Version, Opened | ReadError]:
+async def _opened(context: Context, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
     readable = [each for each in page if not each.deleted]
     versions = [(each.record, each.version) for each in readable]
     return dict(
         zip(
             readable,
-            await context.gateway.reader.versions(context.requester, versions),
+            await context.store.reader.versions(context.requester, versions),
             strict=True,
         )
     )
@@ -154,14 +139,17 @@ def _time(state: StateReader, record: bytes, version: int) -> int:
 
 
 def _bundle(
-    context: RequestContext, page: Sequence[Version], outcomes: Mapping[Version, Opened | ReadError]
+    context: Context,
+    path: str,
+    page: Sequence[Version],
+    outcomes: Mapping[Version, Opened | ReadError],
 ) -> Resource:
     entries: list[Value] = [
         entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
     ]
     if warnings := list(context.warnings()):
         # Every history entry needs a request and a response (bdl-3, bdl-4).
-        request: Resource = {"method": "GET", "url": context.path[1:]}
+        request: Resource = {"method": "GET", "url": path[1:]}
         entries.append(
             {
                 "request": request,
@@ -173,7 +161,7 @@ def _bundle(
 
 
 def _entry(
-    context: RequestContext, version: Version, outcome: Opened | ReadError | None
+    context: Context, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
     """Returns the Bundle entry for a record `version`, or None if the caller may not see it.
     `outcome` is the result of reading it. An unreadable version is listed with its error."""
@@ -181,20 +169,20 @@ def _entry(
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:
         method, status = "DELETE", "204"
-    at_ms = _time(context.gateway.chain.state, version.record, version.version)
+    at_ms = _time(context.store.chain.state, version.record, version.version)
     response: Resource = {
         "status": status,
         "etag": etag(version.version),
         "lastModified": instant(at_ms),
     }
     entry: Resource = {
-        "fullUrl": f"{context.base}/{url}",
+        "fullUrl": f"{context.caller.base}/{url}",
         "request": {"method": method, "url": version.type if method == "POST" else url},
         "response": response,
     }
     if isinstance(outcome, Opened):
         try:
-            resource = to_response_resource(context.gateway, outcome)
+            resource = to_response_resource(context.store, outcome)
         except Unreadable as error:
             outcome = error
         else:

@@ -30,6 +30,7 @@ from gateway.fhir.identity import (
     to_provenance,
     to_record,
 )
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.planning import Step
 from gateway.fhir.provenance import provenance as provenance_resource
@@ -46,14 +47,14 @@ from gateway.fhir.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
 from gateway.fhir.search.ranges import OPEN_HIGH_MS
-from gateway.http.fhir.context import RequestContext, Resource
 from gateway.index.record_index_view import View
 from gateway.index.search.search import find_among
 from gateway.records.reading import Opened
 from gateway.repository import patient_searches
+from gateway.repository.context import Context
 from gateway.repository.errors import ledger_only, unknown
 from gateway.repository.limits import LEDGER_SCAN_MAX
-from gateway.repository.resources import Parties, resource_of, to_response_resource
+from gateway.repository.resources import FoundVersion, Parties, resource_of, to_response_resource
 from gateway.repository.search_results import (
     ATTEMPTS_MAX,
     Page,
@@ -82,17 +83,9 @@ from ledger.schema.consent import (
 from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState, EntryReader
-from node.api.auth.access import Scope
 
 LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
 _NO_OWNER: Final = bytes(16)
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class LedgerResource:
-    resource: Resource
-    version: int
-    updated_ms: int
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -116,18 +109,16 @@ class _Candidate:
 class _ResourceBuilder:
     """Builds Consents, AuditEvents and Provenances from ledger state, and checks who sees them."""
 
-    def __init__(
-        self, context: RequestContext, state: DecodedState, view: View | None = None
-    ) -> None:
+    def __init__(self, context: Context, state: DecodedState, view: View | None = None) -> None:
         self._state = state
         self._view = view
-        self._at_ms = context.gateway.chain.next_block_ms()
+        self._at_ms = context.store.chain.next_block_ms()
         parties = Parties(state)
         self.party, self.member = parties.party, parties.member
-        self.our_member = context.gateway.chain.member
+        self.our_member = context.store.chain.member
         self._reader = context.requester.principal
-        self._is_service = context.is_service
-        self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
+        self._is_service = context.caller.is_service
+        self._is_auditing = context.caller.is_privacy_officer
         self._known: dict[bytes, bool] = {}
         self._permissions = context.permissions(state)
 
@@ -206,7 +197,7 @@ class _ResourceBuilder:
         return None if self._view is None else self._view.visible_type(record)
 
 
-async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
+async def read(context: Context, resource_type: str, fhir_id: str) -> FoundVersion:
     """Returns the Consent, AuditEvent or Provenance with this id. Raises `FhirProblem` (404) if it
     is unknown or hidden, or `ReadError` if access to it is denied or cannot be confirmed."""
     if resource_type == "Provenance":
@@ -232,13 +223,13 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
     return _ledger_resource(found)
 
 
-async def _is_confirmed(context: RequestContext, resource_type: str) -> bool:
+async def _is_confirmed(context: Context, resource_type: str) -> bool:
     """Returns whether this node is up to date. If not, it may have missed a revoked consent, and
     must not show the ledger's Consents or AuditEvents. Always True for a privacy officer who reads
     AuditEvents, because that needs no consent."""
-    if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
+    if resource_type == "AuditEvent" and context.caller.is_privacy_officer:
         return True
-    return await context.call.is_current()
+    return await context.store.chain.is_current()
 
 
 def _unconfirmed() -> Unavailable:
@@ -273,12 +264,12 @@ def _named(
             yield _Candidate(request, builder.request(request, pending))
 
 
-def _ledger_resource(resource: Resource) -> LedgerResource:
+def _ledger_resource(resource: Resource) -> FoundVersion:
     meta = resource["meta"]
     assert isinstance(meta, dict), "a resource built from the ledger must have meta"
     updated_ms = to_milliseconds(str(meta["lastUpdated"]))
     assert updated_ms is not None, "meta.lastUpdated must be a valid instant"
-    return LedgerResource(resource, int(str(meta["versionId"])), updated_ms)
+    return FoundVersion(resource, int(str(meta["versionId"])), updated_ms)
 
 
 def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
@@ -298,14 +289,14 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
             return request is not None and ACCESS_REQUEST.get(state, request) is not None
 
 
-def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
+def to_access_request(context: Context, step: Step) -> AccessRequest:
     """Converts the planned write `step`, a POST of a `proposed` Consent, to an access request.
     Raises `FhirProblem` for any other write of a Consent, AuditEvent or Provenance on the ledger,
     because only patients grant consent."""
     expression, request = step.entry.resource_expression, step.entry.request
     if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
         raise ledger_only(step.entry.request_expression("method"))
-    chain = context.gateway.chain
+    chain = context.store.chain
     if step.resource.get("status") == "active":
         raise problem(
             403,
@@ -315,7 +306,7 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
             fix="set the status to proposed to request the patient's consent",
         )
     try:
-        pending = to_draft(step.resource, chain.member, context.gateway.time_zone)
+        pending = to_draft(step.resource, chain.member, context.store.time_zone)
     except FhirProblem as error:
         raise error.inside(expression) from None
     return AccessRequest(
@@ -327,20 +318,20 @@ def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
     )
 
 
-def requested_consent(context: RequestContext, request: AccessRequest) -> LedgerResource:
+def requested_consent(context: Context, request: AccessRequest) -> FoundVersion:
     """Returns the `proposed` Consent that represents a committed access request. Blocking."""
-    with context.gateway.chain.snapshot() as state:
+    with context.store.chain.snapshot() as state:
         entry = ACCESS_REQUEST.get(state, request.request)
         assert entry is not None, "a committed access request is missing from the state"
         return _ledger_resource(_ResourceBuilder(context, state).request(request.request, entry))
 
 
-async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
+async def find(context: Context, query: Query, position: Position | None) -> LedgerFound:
     """Returns a page of Consents, AuditEvents or Provenances that match `query`. `position` is
     where the previous page ended, or None for the first page."""
     _check_simple(query)
     _check_audit(context, query)
-    query, tip_ms = await with_merged(context, query), context.gateway.chain.tip().timestamp_ms
+    query, tip_ms = await with_merged(context, query), context.store.chain.tip().timestamp_ms
     is_provenance = query.type == "Provenance"
     candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
     candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
@@ -365,13 +356,13 @@ async def find(context: RequestContext, query: Query, position: Position | None)
         elif key in built:
             resources.append(built[key])
         elif key[:-1] in page:
-            convert = partial(to_response_resource, context.gateway, page[key[:-1]])
+            convert = partial(to_response_resource, context.store, page[key[:-1]])
             resources.append(await context.in_thread(convert))
     # An empty list must not suggest that the patient has no advance directive.
     return LedgerFound(found, tuple(resources), denials if query.type == "Consent" else ())
 
 
-async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
+async def _stored(context: Context, query: Query) -> list[SearchItem]:
     """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
     ordinary records. An access is logged only if the caller can see such a record.
 
@@ -395,7 +386,7 @@ async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
         owners = _NO_OWNER, _NO_OWNER
         return [
             SearchItem(key + b"\0", it.version, *owners, it.timestamp_ms, entry, record_id(key))
-            for key, entry in context.gateway.record_index.entries(records, query.type).items()
+            for key, entry in context.store.record_index.entries(records, query.type).items()
             if (it := versions[key]) is not None
         ]
 
@@ -411,14 +402,14 @@ def _unpaged(query: Query) -> Query:
     return Query(query.type, query.criteria, count=LEDGER_SCAN_MAX + 1, total="none")
 
 
-async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
+async def _find_others(context: Context, query: Query) -> list[_Candidate]:
     """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
     node may be out of date, returns an empty list and adds a warning. An error would also hide the
     Consents that clients stored as ordinary records, such as advance directives."""
     if context.requester.is_app:
         return []
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
-        if not await context.gateway.chain.confirm_current():
+        if not await context.store.chain.confirm_current():
             context.omitted.undecided = True
             return []
     elif not await _is_confirmed(context, query.type):
@@ -511,10 +502,10 @@ def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_
             yield _Candidate(request, builder.request(request, pending))
 
 
-def _check_audit(context: RequestContext, query: Query) -> None:
+def _check_audit(context: Context, query: Query) -> None:
     """Raises `FhirProblem` if anyone but a privacy officer searches all patients' AuditEvents."""
     named = scope_of(query).owners or any(name == "_id" for name, _ in query.used)
-    if query.type != "AuditEvent" or named or context.call.may(Scope.LEDGER_AUDIT):
+    if query.type != "AuditEvent" or named or context.caller.is_privacy_officer:
         return
     raise problem(
         403,
@@ -597,17 +588,17 @@ def _is_id(criterion: Criterion) -> bool:
     return isinstance(criterion, Filter) and criterion.parameter is ID and not criterion.modifier
 
 
-async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResource:
+async def _read_provenance(context: Context, fhir_id: str) -> FoundVersion:
     named = to_provenance(fhir_id)
     if named is None:
         raise unknown()
     record, version = named
-    state = context.gateway.chain.state
+    state = context.store.chain.state
     entry = await context.in_thread(lambda: queries.record_version(state, record, version))
     if entry is None:
         raise unknown()
     resource_type = await _type_for(context, record)
-    receipt = await context.gateway.chain.receipt(entry.transaction)
+    receipt = await context.store.chain.receipt(entry.transaction)
     built_resource = await context.in_thread(
         lambda: _build(
             context, lambda builder: builder.provenance(record, entry, resource_type, receipt)
@@ -616,35 +607,35 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
     return _ledger_resource(built_resource)
 
 
-async def _type_for(context: RequestContext, record: bytes) -> str:
+async def _type_for(context: Context, record: bytes) -> str:
     """Returns a record's resource type. If the record is not indexed, decrypts it and logs the
     access. Raises a `ReadError`, such as `Denied`, if the caller cannot read it."""
-    decision = await context.gateway.reader.decision(context.requester, record)
+    decision = await context.store.reader.decision(context.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
-    record_index = context.gateway.record_index
+    record_index = context.store.record_index
     known = await context.in_thread(lambda: record_index.type_of(record))
     if known is not None:
         return known
-    await index_opened(context, await context.gateway.reader.open(context.requester, [record]))
+    await index_opened(context, await context.store.reader.open(context.requester, [record]))
     found = await context.in_thread(lambda: record_index.type_of(record))
     if found is None:
         raise unknown()
     return found
 
 
-def _build(context: RequestContext, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
-    with context.gateway.chain.snapshot() as state:
+def _build(context: Context, work: Callable[[_ResourceBuilder], Resource]) -> Resource:
+    with context.store.chain.snapshot() as state:
         return work(_ResourceBuilder(context, state))
 
 
-async def _find_provenance(context: RequestContext, query: Query) -> list[_Candidate]:
+async def _find_provenance(context: Context, query: Query) -> list[_Candidate]:
     records = await _targets(context, query)
     context = await context.logged({*map(owner_of, records)})
     return await context.in_search_thread(lambda: _provenances(context, records))
 
 
-async def _targets(context: RequestContext, query: Query) -> list[bytes]:
+async def _targets(context: Context, query: Query) -> list[bytes]:
     """Returns the ids of the records whose Provenance the query asks for. Raises `FhirProblem` if
     the query has no `target`, `patient` or `_id` parameter."""
     named = [found[0] for found in map(to_provenance, _ids(query)) if found is not None]
@@ -676,12 +667,12 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
     return list(dict.fromkeys(named))
 
 
-def _visible_records(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
+def _visible_records(context: Context, owner: bytes) -> tuple[bytes, ...]:
     with context.view(logged_only=False) as view:
         return view.everything(owner, None, ())
 
 
-def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Candidate]:
+def _provenances(context: Context, records: Sequence[bytes]) -> list[_Candidate]:
     """Returns a Provenance for each version of those `records` that are indexed and visible.
     Transaction receipts are added later, only to the Provenances on the returned page."""
     found: list[_Candidate] = []
@@ -698,18 +689,18 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
     return found
 
 
-async def provenance_of(context: RequestContext, query: Query, page: Page) -> list[Resource]:
+async def provenance_of(context: Context, query: Query, page: Page) -> list[Resource]:
     """Returns a Provenance for each result on `page`, if `_revinclude` asks for them."""
     wanted = any(each.source == "Provenance" for each in query.revincludes)
-    if not wanted or not context.may("r", "Provenance"):
+    if not wanted or not context.caller.may("r", "Provenance"):
         return []
-    types = await context.in_thread(lambda: context.gateway.record_index.known(page.found.included))
+    types = await context.in_thread(lambda: context.store.record_index.known(page.found.included))
     shown = (*page.found.matches, *(each for each in types if types[each].type != "Provenance"))
     return [await _provenance_with_receipt(context, page.opened[each]) for each in shown]
 
 
-async def _provenance_with_receipt(context: RequestContext, opened: Opened) -> Resource:
-    receipt = await context.gateway.chain.receipt(opened.entry.transaction)
+async def _provenance_with_receipt(context: Context, opened: Opened) -> Resource:
+    receipt = await context.store.chain.receipt(opened.entry.transaction)
 
     def make(builder: _ResourceBuilder) -> Resource:
         resource_type = str(resource_of(opened)["resourceType"])

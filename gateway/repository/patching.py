@@ -15,24 +15,22 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.patches import patch_in, patched
 from gateway.fhir.planning import Lookup, lookups
 from gateway.fhir.validation import validate
-from gateway.http.fhir.context import RequestContext
-from gateway.http.fhir.reads import resolve_record
 from gateway.records.reading import Opened
 from gateway.repository.conditions import match_entries
+from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.limits import DOCUMENT_BYTES_MAX
 from gateway.repository.patient_entries import PatientEntries
+from gateway.repository.resolving import resolve_record
 from gateway.repository.resources import resource_of
 
 
-async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Sequence[Entry]:
+async def as_updates(context: Context, entries: Sequence[Entry]) -> Sequence[Entry]:
     """Replaces each PATCH entry with a PUT of the patched resource. Raises `ReadError` if the
     stored resource cannot be read, or `FhirProblem` if the patch fails."""
     patches = [
         (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
     ]
-    if not patches:
-        return entries
     found: Mapping[Lookup, Sequence[str]] = {}
     if any(each.query is not None for _, each in patches):
         conditions, people = await context.in_thread(
@@ -43,7 +41,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
         await resolve_record(context, request.type, _target(entry, request, found), own=True)
         for entry, request in patches
     ]
-    opened = await context.gateway.reader.open(context.requester, records)
+    opened = await context.store.reader.open(context.requester, records)
 
     def apply() -> list[Entry]:
         updates, bytes_left = {}, DOCUMENT_BYTES_MAX

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
-from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER
+from client.wire import CORRECTION_HEADER
 from gateway.fhir.bundles import Entry, Resource
 from gateway.fhir.categories import tagged_category
 from gateway.fhir.demographics import (
@@ -26,9 +26,9 @@ from gateway.fhir.planning import Lookup, Step
 from gateway.fhir.references import conditional
 from gateway.fhir.search.operands import split, unescape
 from gateway.fhir.search.query import decode_pairs
-from gateway.http.fhir.context import Caller
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.writing import NewPatient
+from gateway.repository.context import Context
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.persons import has_keys, same_person, survivor
@@ -59,18 +59,18 @@ class PatientEntries:
     """Matches the Patients in one FHIR transaction to known patients, and assigns their pseudonyms.
     Its `new` attribute lists the patients who must be registered on the ledger."""
 
-    def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
+    def __init__(self, context: Context, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
-        self._demo_wallets = context.prefer.demo_wallet
+        self._demo_wallets = context.caller.wants_demo_wallets
         self._random_for = context.random_for
-        self._may_update = context.may("u", "Patient")
-        self._is_service = context.is_service
-        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers and any(
+        self._may_update = context.caller.may("u", "Patient")
+        self._is_service = context.caller.is_service
+        self._is_repeatable = context.caller.idempotency_key is not None and any(
             each.request and (each.request.if_none_exist or each.request.query) for each in entries
         )
-        self._gateway = gateway = context.gateway
-        self._state = decoded(gateway.chain.state)
-        self._at_ms = gateway.chain.next_block_ms()
+        self._store = store = context.store
+        self._state = decoded(store.chain.state)
+        self._at_ms = store.chain.next_block_ms()
         self._people = {
             each.index: found
             for each in entries
@@ -95,18 +95,18 @@ class PatientEntries:
     def person(self, owner: bytes) -> bytes | None:
         if queries.organization_of_owner(self._state, owner) is not None:
             return None
-        self._gateway.known_patients.check_moved(self._state, owner)
+        self._store.known_patients.check_moved(self._state, owner)
         return survivor(self._state, owner)
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
         number = format_number(system, value)
-        known = self._gateway.known_patients.holders(number)
+        known = self._store.known_patients.holders(number)
         if known is None:
             return None
         return (*known, *self._entries_by_number.get(number, ()))
 
     def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
-        person, known = demographics_of(patient, self._at_ms), self._gateway.known_patients
+        person, known = demographics_of(patient, self._at_ms), self._store.known_patients
         if person is None:
             return ()
         numbers = known.numbers(person)
@@ -129,7 +129,7 @@ class PatientEntries:
         it, or None if there is none."""
         person = self._people[entry.index]
         try:
-            records = self._gateway.known_patients.records_of(person)
+            records = self._store.known_patients.records_of(person)
         except AnotherPerson as other:
             raise _conflict(entry, other, *_KNOWN_NUMBER) from None
         for record in records:
@@ -139,7 +139,7 @@ class PatientEntries:
             wanted = tagged_category(patient, entry.resource or {})
             usual = wanted is None and target.category != emergency_summary(patient)
             if usual or wanted == target.category:
-                known, request = self._gateway.known_patients, entry.request
+                known, request = self._store.known_patients, entry.request
                 # A Patient left without details would accept anyone who reuses the number.
                 is_conditional = request is not None and request.if_none_exist is not None
                 replaces = not is_conditional or known.identifies(record, person)
@@ -147,25 +147,25 @@ class PatientEntries:
                 return record_id(record), self._may_update and replaces
         if self._is_repeatable:
             # The bundle's conditions may match what an earlier request stored for this Patient.
-            random, writer = self._random_for(entry), self._gateway.writer
+            random, writer = self._random_for(entry), self._store.writer
             patient = writer.new_patient(random, demo_wallet=self._demo_wallets).principal
-            for record, _ in self._gateway.persons.patients_of(patient):
+            for record, _ in self._store.persons.patients_of(patient):
                 return record_id(record), False
         return None
 
     def assign(self, entry: Entry) -> bytes:
         """Returns the pseudonym for an entry's Patient: the known patient's, or a new one."""
         person = self._people[entry.index]
-        numbers = self._gateway.known_patients.numbers(person)
+        numbers = self._store.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]
         try:
-            patient = self._gateway.known_patients.recognize(person, before)
+            patient = self._store.known_patients.recognize(person, before)
         except AnotherPerson as other:
             raise _conflict(entry, other, *_KNOWN_NUMBER) from None
         if patient is None:
             # Each demo wallet co-signs the transaction.
             demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
-            new = self._gateway.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
+            new = self._store.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
             patient = new.principal
             if queries.principal(self._state, patient) is None:  # A retry finds it registered.
                 self.new.append(new)
@@ -191,12 +191,12 @@ class PatientEntries:
         person = self._people.get(step.entry.index)
         if person is None:
             return
-        known = self._gateway.persons.entry(record)
+        known = self._store.persons.entry(record)
         if known is None or known.version != version:
             raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
         request = step.entry.request
         assert request is not None, "a validated bundle entry must have a request"
-        patients = self._gateway.known_patients
+        patients = self._store.known_patients
         changes_max = len(DETAILS) if request.correction else int(request.if_match is not None)
         numbers = patients.numbers(person)
         more = (it for it in self.people if it is not person and numbers.isdisjoint(it.numbers))
@@ -217,10 +217,10 @@ class PatientEntries:
         """Raises `FhirProblem` (403) if a human caller adds a patient number to a patient who has
         their own keys, or removes that patient's last number. Adding someone else's number would
         let the patient decrypt that person's records."""
-        ids, known = same_person(self._state, patient), self._gateway.known_patients
+        ids, known = same_person(self._state, patient), self._store.known_patients
         if self._is_service or not any(has_keys(self._state, each) for each in ids):
             return
-        stored = (person for each in ids for _, person in self._gateway.persons.patients_of(each))
+        stored = (person for each in ids for _, person in self._store.persons.patients_of(each))
         before = {number for person in stored for number in known.numbers(person)}
         after = known.numbers(self._people[entry.index])
         if after - before or (before and not after):
@@ -237,7 +237,7 @@ class PatientEntries:
         if person is None or record is None:
             return
         try:
-            self._gateway.known_patients.check_matches_record(record, person)
+            self._store.known_patients.check_matches_record(record, person)
         except AnotherPerson as other:
             raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
         self._check_holds_number(step.entry, record)
@@ -246,7 +246,7 @@ class PatientEntries:
     def _check_holds_number(self, entry: Entry, record: bytes) -> None:
         """Raises `FhirProblem` (409) if a conditional write of a Patient matched `record`, but the
         patient numbers in the entry belong to a different known patient."""
-        known = self._gateway.known_patients
+        known = self._store.known_patients
         numbers = known.numbers(self._people[entry.index])
         holders = {holder for each in numbers for holder in known.holders(each) or ()}
         if holders and self.person(owner_of(record)) not in holders:
@@ -281,27 +281,22 @@ class PatientEntries:
             )
 
     def _proves(self, query: str, record: bytes) -> bool:
-        return self._gateway.known_patients.has_number(record, _number_in(query))
+        return self._store.known_patients.has_number(record, _number_in(query))
 
 
-def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """Marks a request's Patient updates as deliberate corrections of the person's details, if its
-    `Medlock-Correction` header is `true`. Only updates that select the Patient by id or patient
-    number are marked. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
-    declared = context.headers.get(CORRECTION_HEADER, "false")
-    if declared not in {"true", "false"}:
-        text, where = f"{CORRECTION_HEADER} must be true or false", "http.medlock-correction"
-        raise problem(400, "http.correction", text, where, code="value")
+def with_corrections(context: Context, entries: Sequence[Entry]) -> Sequence[Entry]:
+    """Marks Patient updates as deliberate corrections if the caller has declared them so. Only
+    updates that select the Patient by id or patient number are marked. Blocking."""
 
     def marked(entry: Entry) -> Entry:
         request = entry.request
         if request is None or request.type != "Patient" or request.method not in {"PUT", "PATCH"}:
             return entry
-        if request.query and not context.gateway.known_patients.holders(_number_in(request.query)):
+        if request.query and not context.store.known_patients.holders(_number_in(request.query)):
             return entry
         return replace(entry, request=replace(request, correction=True))
 
-    return list(map(marked, entries)) if declared == "true" else entries
+    return list(map(marked, entries)) if context.caller.is_correcting else entries
 
 
 def _number_in(query: str) -> str:

@@ -35,9 +35,9 @@ from gateway.fhir.search.criteria import (
 )
 from gateway.fhir.search.parameters import ID, Parameter, parameters_of, unqualified
 from gateway.fhir.search.query import Query
-from gateway.http.fhir.context import RequestContext
 from gateway.index.record_index_view import View
 from gateway.records.access_log import WAITING_MAX
+from gateway.repository.context import Context
 from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.state import DecodedState
@@ -61,7 +61,7 @@ NAMED_PATIENTS_MAX: Final = 50
 match many."""
 
 
-async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:
+async def named(context: Context, searches: Sequence[Query]) -> set[bytes]:
     """Returns the patients whom `searches` name. Pass them to `context.logged`, which logs an
     access to their records and returns the context in which the searches must run.
 
@@ -92,7 +92,7 @@ def follows_references(query: Query) -> bool:
     return is_referring or bool(query.includes) or is_indirect(query)
 
 
-def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
+def note_unopened(context: Context, view: View, query: Query, opened: set[bytes]) -> None:
     """Adds a warning to the response if a search by name or other patient details may have missed
     records that are not indexed. This happens if, in the index snapshot `view`, the details match
     nobody, too many patients, or a patient with unindexed records. The patients in `opened` are
@@ -139,8 +139,8 @@ def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
             yield criterion
 
 
-def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
-    is_person = not context.is_service
+def _patients(context: Context, view: View, query: Query) -> set[bytes]:
+    is_person = not context.caller.is_service
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
     if context.requester.is_app and any(map(_lists_shared, by_type)):
         text = "an app cannot use _revinclude to list the resources that organizations own"
@@ -185,29 +185,29 @@ def is_lookup(query: Query) -> bool:
     )
 
 
-def is_unlogged(context: RequestContext, query: Query) -> bool:
+def is_unlogged(context: Context, query: Query) -> bool:
     """Returns whether `query` may match patients for whom no access is logged before it runs. This
     is true of Patient lookups, and of searches by a service, which need not name a patient."""
     return context.searchable is None or is_lookup(query)
 
 
-def may_search(context: RequestContext, view: View, query: Query) -> bool:
+def may_search(context: Context, view: View, query: Query) -> bool:
     """Returns whether the caller may run `query`. Only services may search without naming a
     patient. `view` is the caller's snapshot of the record index."""
-    return context.is_service or _names_patient(view.state, query)
+    return context.caller.is_service or _names_patient(view.state, query)
 
 
-def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
+def check_names_patient(context: Context, view: View, query: Query) -> None:
     """Raises `FhirProblem` (403) if a human user searches clinical data but names no patient.
     `view` is the user's snapshot of the record index."""
     if not may_search(context, view, query):
         _check_administrative(context, query)
 
 
-def check_history(context: RequestContext, types: Iterable[str]) -> None:
+def check_history(context: Context, types: Iterable[str]) -> None:
     """Raises `FhirProblem` (403) if a human user requests the history of a clinical type."""
     is_allowed = ADMINISTRATIVE_TYPES.issuperset(types) and not context.requester.is_app
-    if not context.is_service and not is_allowed:
+    if not context.caller.is_service and not is_allowed:
         raise problem(
             403,
             "search.no_person",
@@ -217,14 +217,14 @@ def check_history(context: RequestContext, types: Iterable[str]) -> None:
         )
 
 
-def log_search(context: RequestContext, query: Query, found: int) -> None:
+def log_search(context: Context, query: Query, found: int) -> None:
     """Writes a human user's search and its number of matches to the node's log. Searches of every
     type are logged, because `_has` can reach patients from any type."""
-    if not context.is_service:
+    if not context.caller.is_service:
         _log(context, query, f"{found} found")
 
 
-def _log(context: RequestContext, query: Query, outcome: str) -> None:
+def _log(context: Context, query: Query, outcome: str) -> None:
     used = {name for name, _ in query.used}
     names = sorted(each for each in used if each[0] != "_" or each.startswith(_SELECTING))
     reader = context.requester.principal.hex()
@@ -237,7 +237,7 @@ def _log(context: RequestContext, query: Query, outcome: str) -> None:
     )
 
 
-def _check_administrative(context: RequestContext, query: Query) -> None:
+def _check_administrative(context: Context, query: Query) -> None:
     # An app may follow references to staff and places, but may not list them.
     if query.type in SHAREABLE_TYPES and not context.requester.is_app:
         return

@@ -13,12 +13,12 @@ from gateway.fhir.categories import parts_of
 from gateway.fhir.identity import record_id
 from gateway.fhir.planning import Step
 from gateway.fhir.search.extract import SECURITY_CONTEXT
-from gateway.gateway import Gateway
-from gateway.http.fhir.context import Caller
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids
+from gateway.repository.context import Context
 from gateway.repository.resources import still_cited
+from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.access.decision import is_restricted, target_of
 from ledger.identity.persons import same_person
@@ -42,14 +42,14 @@ search parameter for that reference)."""
 class StoredRecords:
     """Looks up stored records, to help choose a write's category. All methods are blocking."""
 
-    gateway: Gateway
+    store: ResourceStore
     state: DecodedState
     earlier: Mapping[client_ids.Name, list[bytes]] = field(default_factory=dict)
     """Maps each new resource's (type, client-assigned id) to the deleted records that had it."""
 
     def category(self, record: bytes) -> bytes | None:
         target = target_of(self.state, record)
-        general = self.gateway.writer.general_category(self.state, owner_of(record))
+        general = self.store.writer.general_category(self.state, owner_of(record))
         return None if target is None or target.category == general else target.category
 
     def summary(self, owner: bytes) -> bytes | None:
@@ -65,7 +65,7 @@ class StoredRecords:
         return any(is_restricted(self.state, each) for each in earlier)
 
     def drug_codes(self, record: bytes) -> set[str]:
-        entries = self.gateway.record_index.entries([record], "Medication").values()
+        entries = self.store.record_index.entries([record], "Medication").values()
         return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
 
     def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
@@ -84,7 +84,7 @@ class StoredRecords:
         owners = {one for each in records for one in same_person(self.state, owner_of(each))}
         siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
         for kind, name in _FOLLOWERS:
-            for follower, entry in self.gateway.record_index.entries(siblings, kind).items():
+            for follower, entry in self.store.record_index.entries(siblings, kind).items():
                 named = {it for _, it in entry.references.get(name, ())}
                 for record in records:
                     if record_id(record) in named or name in entry.cut:
@@ -98,7 +98,7 @@ class StoredRecords:
         return (
             entry is not None
             and not entry.retracted
-            and entry.organization == self.gateway.chain.member
+            and entry.organization == self.store.chain.member
             and owner_of(part) in same_person(self.state, owner_of(record))
         )
 
@@ -107,9 +107,11 @@ class Moves:
     """The stored records that a write forces into another category. They move in the write's own
     transaction. `written` maps each record in the write to its destination and content."""
 
-    def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
+    def __init__(
+        self, context: Context, written: Mapping[bytes, tuple[Destination, bytes]]
+    ) -> None:
         self._context, self._written = context, written
-        self._stored = StoredRecords(context.gateway, decoded(context.gateway.chain.state))
+        self._stored = StoredRecords(context.store, decoded(context.store.chain.state))
         self.moving: list[tuple[Destination, Opened]] = []
 
     async def prepare(self) -> None:
@@ -132,7 +134,7 @@ class Moves:
         for to, each in self.moving:
             is_hidden = to.category == restricted_category(to.owner)
             if is_hidden and not is_held(state, to.owner, each.name.category):
-                content = still_cited(self._context.gateway, each, each.content)
+                content = still_cited(self._context.store, each, each.content)
                 draft.builder.reseal(each.record, each.entry, content, draft.key(to))
 
     def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
@@ -166,7 +168,7 @@ class Moves:
     ) -> None:
         context = self._context
         wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
-        for each in await context.read(wanted) if wanted else ():
+        for each in await context.read_stored(wanted) if wanted else ():
             if isinstance(each, Opened):
                 owner = owner_of(each.record)
                 self.moving.append((Destination(owner, category(owner)), each))

@@ -4,11 +4,12 @@ A CarePlan includes the patient's response from the ledger. Only a reader who ca
 can work out which response belongs to it.
 """
 
+from dataclasses import dataclass
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage
 from client.crypto.content import content_id_of, reference_of
-from client.fhir_json import Value, canonical, parse
+from client.fhir_json import canonical, parse
 from gateway.core.errors import Unreadable
 from gateway.fhir.careplans import (
     citations,
@@ -19,19 +20,17 @@ from gateway.fhir.careplans import (
 )
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
-from gateway.fhir.names import Member, Party, Principal, source_of
+from gateway.fhir.names import Member, Party, Principal, Resource, source_of
 from gateway.fhir.narrative import sanitize
 from gateway.fhir.patient_links import with_links
-from gateway.gateway import Gateway
 from gateway.records.reading import Opened
+from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
 from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
-
-Resource = dict[str, Value]
 
 _Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
 _KINDS: Final[dict[str, _Kind]] = {
@@ -42,6 +41,15 @@ _KINDS: Final[dict[str, _Kind]] = {
     "service": "service",
     "app": "service",
 }
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class FoundVersion:
+    """A version of a resource that the caller may see."""
+
+    resource: Resource
+    version: int
+    updated_ms: int
 
 
 class Parties:
@@ -85,35 +93,35 @@ def resource_of(opened: Opened) -> Resource:
     )
 
 
-def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
+def to_response_resource(store: ResourceStore, opened: Opened) -> Resource:
     """Parses a decrypted record and adds ledger data: the patient's response to a CarePlan, or a
     Patient's links to merged patients. Does blocking I/O."""
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
-        ledger = decoded(gateway.chain.state)
+        ledger = decoded(store.chain.state)
         return with_links(resource, links_of(ledger, owner_of(opened.record)))
     if resource["resourceType"] != "CarePlan":
         return resource
-    if (found := _proposal(gateway, opened, resource)) is None:
+    if (found := _proposal(store, opened, resource)) is None:
         # An author with custom software could have sealed a forged response into the plan.
         return without_ledger_extensions(resource)
     plan, entry = found
-    parties = Parties(gateway.chain.state)
+    parties = Parties(store.chain.state)
     by = None if entry.answered_by is None else parties.party(entry.answered_by)
     return with_answer(resource, plan, entry, by)
 
 
 def _proposal(
-    gateway: Gateway, opened: Opened, resource: Resource
+    store: ResourceStore, opened: Opened, resource: Resource
 ) -> tuple[bytes, CarePlanEntry] | None:
     """Looks up a CarePlan on the ledger, and returns (plan id, ledger entry) or None. `opened` is
     its decrypted record, and `resource` that record's parsed content. If the CarePlan was proposed
     more than once, the proposal with the patient's latest response is returned."""
     patient, proposals = owner_of(opened.record), []
-    with gateway.chain.snapshot() as state:
+    with store.chain.snapshot() as state:
         if not CARE_PLAN.page(state, patient, 1):
             return None
-        named, carried = document_reference(gateway, opened), citations(resource)
+        named, carried = document_reference(store, opened), citations(resource)
         # Do not stop early. A clinician chooses a plan's ID and can cite any hash, so they could
         # hide the patient's response behind other proposals or revisions.
         for plan, current in CARE_PLAN.scan(state, patient):
@@ -127,7 +135,7 @@ def _proposal(
     return max(proposals, key=lambda each: each[1].answered_ms or 0, default=None)
 
 
-def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
+def still_cited(store: ResourceStore, opened: Opened, content: bytes) -> bytes:
     """Returns the JSON to store when the record `opened` is updated to `content`. Blocking.
 
     The ledger ties a patient's response to a CarePlan to the hash of one version. If the update
@@ -141,16 +149,16 @@ def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
         return content
     if not (isinstance(stored, dict) and isinstance(new, dict) and is_same_plan(stored, new)):
         return content
-    found = _proposal(gateway, opened, stored)
+    found = _proposal(store, opened, stored)
     return content if found is None else canonical(with_citation(new, found[1].document))
 
 
-def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
+def document_reference(store: ResourceStore, opened: Opened) -> bytes | None:
     """Returns the keyed hash by which the ledger's care plan entries refer to this record version,
     or None if the record's key is unavailable."""
-    if (key := gateway.keyring.search(opened.name)) is None:
+    if (key := store.keyring.search(opened.name)) is None:
         return None
-    chain_id = gateway.chain.network.chain_id
+    chain_id = store.chain.network.chain_id
     content_id = content_id_of(key, chain_id, opened.record, opened.entry.version)
     return reference_of(opened.header, content_id, key)
 

@@ -27,12 +27,12 @@ from gateway.fhir.search.criteria import (
 from gateway.fhir.search.index import Position, SearchResult
 from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query, decode_pairs
-from gateway.http.fhir.context import RequestContext
 from gateway.index.record_index import BATCH_RECORDS_MAX, index_item
 from gateway.index.record_index_view import View
 from gateway.records.reading import Opened
 from gateway.repository import patient_searches
 from gateway.repository.client_ids import parse_search
+from gateway.repository.context import Context
 from ledger.access.decision import Decision
 from ledger.identity.persons import joined_to, survivor
 from ledger.ids import owner_of
@@ -103,16 +103,16 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
                 pass
 
 
-def check_scopes(context: RequestContext, query: Query) -> None:
+def check_scopes(context: Context, query: Query) -> None:
     """Raises `FhirProblem` (403) unless the caller's access token may search every type that
     `query` uses."""
-    context.require("s", query.type, "http.type")
+    context.caller.require("s", query.type, "http.type")
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):
-            context.require("s", resource_type, f"http.{parameter.name}")
+            context.caller.require("s", resource_type, f"http.{parameter.name}")
 
 
-def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) -> None:
+def check_patient_ids(context: Context, criteria: Iterable[Criterion]) -> None:
     """Raises `Erased` if a search, even a chained one, names the id of a Patient that a separation
     has moved to another pseudonym. Blocking."""
     for each in criteria:
@@ -124,10 +124,10 @@ def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) ->
             check_not_separated(context, name)
 
 
-def check_not_separated(context: RequestContext, patient_id: str) -> None:
+def check_not_separated(context: Context, patient_id: str) -> None:
     """Raises `Erased` if a separation has moved the Patient with this id. The id still starts with
     the old pseudonym, so a search by it would find another person's records. Blocking."""
-    record, state = to_record(patient_id), decoded(context.gateway.chain.state)
+    record, state = to_record(patient_id), decoded(context.store.chain.state)
     if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
         return
     # The tombstone of a moved record has its new id, and that of an erased one has a case id.
@@ -136,7 +136,7 @@ def check_not_separated(context: RequestContext, patient_id: str) -> None:
         raise Erased
 
 
-async def with_merged(context: RequestContext, query: Query) -> Query:
+async def with_merged(context: Context, query: Query) -> Query:
     """Returns `query` with each reference to a patient extended to all pseudonyms that were merged
     with that patient, so that the search finds all of the person's records."""
     criteria: list[Criterion] = []
@@ -150,19 +150,19 @@ async def with_merged(context: RequestContext, query: Query) -> Query:
     return replace(query, criteria=tuple(criteria))
 
 
-async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
+async def open_missing(context: Context, owner: bytes) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
     reads. Raises `ReadError` if the owner is unknown or erased, or has only hidden records."""
     missing = await context.in_search_thread(partial(context.missing, owner))
     return await open_and_index(context, missing)
 
 
-async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
+async def open_and_index(context: Context, records: Sequence[bytes]) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible `records`. Those that cannot be decrypted are noted in
     `context`, so that the response can warn about them."""
     found: dict[bytes, Opened] = {}
     while records:
-        outcomes = await context.gateway.reader.outcomes(context.requester, records)
+        outcomes = await context.store.reader.outcomes(context.requester, records)
         opened = context.omitted.keep_opened(zip(records, outcomes, strict=True))
         await index_opened(context, tuple(opened.values()))
         found |= opened
@@ -174,7 +174,7 @@ async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> d
     return found
 
 
-async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
+async def index_opened(context: Context, opened: Sequence[Opened]) -> bool:
     """Adds decrypted records to the record index. Returns False if all were already indexed."""
     # Work in batches, so that writers can use the database and threads in between.
     added = False
@@ -184,10 +184,10 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
     return added
 
 
-def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
+def index_batch(context: Context, part: Sequence[Opened]) -> bool:
     """Adds `part`, a small batch of decrypted records, to the record index. Returns False if all
     were already indexed. Blocking."""
-    record_index = context.gateway.record_index
+    record_index = context.store.record_index
     known = record_index.known([each.record for each in part])
     items = [
         index_item(each.record, each.entry, each.content)
@@ -198,11 +198,11 @@ def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
     return bool(items)
 
 
-async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
+async def find(context: Context, query: Query, position: Position | None) -> Page:
     """Runs a search, then logs the read of the page after `position` and decrypts that page."""
     scope = scope_of(query)
     if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
-        await context.gateway.index_status.wait_until_resumed()
+        await context.store.index_status.wait_until_resumed()
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope)
         named = await patient_searches.named(context, [query])
@@ -226,7 +226,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 
 async def opened_for(
-    context: RequestContext, scope: Scope
+    context: Context, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
     """Decrypts and indexes the records that a search names (`scope`), unless they are indexed.
     Returns (the decrypted records by id, the access decision for each patient that was denied)."""
@@ -241,26 +241,26 @@ async def opened_for(
             continue
     missing = [record for record in scope.records if record not in opened]
     if missing:
-        known = await context.in_thread(lambda: context.gateway.record_index.known(scope.records))
+        known = await context.in_thread(lambda: context.store.record_index.known(scope.records))
         missing = [each for each in missing if each not in known or not known[each].searchable]
     opened |= await open_and_index(context, missing)
     return opened, tuple(denials)
 
 
 def _found(
-    context: RequestContext, query: Query, position: Position | None, named: set[bytes]
+    context: Context, query: Query, position: Position | None, named: set[bytes]
 ) -> SearchResult:
     with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
         found = view.find(query, position)
         patient_searches.note_unopened(context, view, query, named)
-        known = context.gateway.record_index.known(found.included)
+        known = context.store.record_index.known(found.included)
     # Drop included resources of types that the token may not read.
-    kept = tuple(each for each in found.included if context.may("r", known[each].type))
+    kept = tuple(each for each in found.included if context.caller.may("r", known[each].type))
     return replace(found, included=kept)
 
 
 async def read_page(
-    context: RequestContext,
+    context: Context,
     records: Sequence[bytes],
     opened: Mapping[bytes, Opened],
     *,
@@ -272,7 +272,7 @@ async def read_page(
     decrypted, and those that this request has failed to read. Set `is_continued` if a logged access
     already covers the records, as in `$everything`. Oversized ones are then omitted, not an error.
     """
-    omitted, reader = context.omitted, context.gateway.reader
+    omitted, reader = context.omitted, context.store.reader
     read = reader.continue_groups if is_continued else reader.outcomes
     wanted = [each for each in records if each not in opened and each not in omitted]
     outcomes = await read(context.requester, wanted) if wanted else ()
@@ -287,7 +287,7 @@ async def read_page(
 
 
 async def match_conditions(
-    context: RequestContext, conditions: Sequence[Lookup]
+    context: Context, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
     """Runs the searches of conditional requests (`conditions`) as the caller, and returns at most
     two matching ids for each. A Patient who was merged into another counts only if nothing else
@@ -313,7 +313,7 @@ async def match_conditions(
     return await context.in_search_thread(fetch)
 
 
-def _query(context: RequestContext, lookup: Lookup) -> Query:
+def _query(context: Context, lookup: Lookup) -> Query:
     query = parse_search(context, lookup.type, decode_pairs(lookup.query))
     if not query.criteria:
         raise problem(
@@ -327,8 +327,8 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
     return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
 
 
-def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
-    view = view.written_by(context.gateway.chain.owner)
+def _matches(context: Context, view: View, query: Query) -> tuple[str, ...]:
+    view = view.written_by(context.store.chain.owner)
     found = view.find(query).matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]

@@ -1,35 +1,32 @@
 """Turns the entries of a bundle, or a single write, into one ledger transaction.
 
-`model.planning` works out the steps. This module checks their ids, owners, authors, versions and
+`fhir.planning` works out the steps. This module checks their ids, owners, authors, versions and
 keys against the state, so that invalid requests are rejected before anything is submitted.
 """
 
 import logging
-from asyncio import CancelledError
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
-from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.core.errors import Denied, Erased
-from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
 from gateway.fhir.categories import categories
 from gateway.fhir.identity import is_ledger_id, record_id, to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.patient_links import without_links
 from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import referenced_records
-from gateway.http.fhir.context import Caller, RequestContext, Resource
 from gateway.index.record_index import IndexItem
 from gateway.records.contents import Contents
 from gateway.records.reading import Opened
@@ -37,6 +34,7 @@ from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditions import match_entries
+from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
@@ -53,9 +51,6 @@ from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists", FENCED})
-"""The ledger's error codes for a write that lost a race. The winning write may be an earlier
-request with the same idempotency key."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -81,159 +76,231 @@ class _Change:
     destination: Destination | None
     content: bytes
     moves: bool = False
+    may_be_cited: bool = False
+    """Whether this updates a CarePlan to which the patient may have responded."""
+    may_be_unchanged: bool = False
+    """Whether this update must be compared with the stored content."""
 
 
-_Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]
-
-
-class TransactionWriter:
-    """Builds and commits one ledger transaction from a list of bundle entries."""
+class Transaction:
+    """One attempt to store bundle entries as one ledger transaction. `Repository.transact` calls
+    `locked`, `plan`, `commit` and `index`, in this order."""
 
     def __init__(
-        self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
+        self,
+        context: Context,
+        entries: Sequence[Entry],
+        mark: GatewayMark | None = None,
+        *,
+        expects_new: bool = False,
     ) -> None:
-        """Prepares to write the bundle `entries`. `mark`, if given, is a ledger action that records
-        the acceptance of an HL7 v2 message. It is committed even if the entries change nothing. If
-        a new resource turns out to exist already, `mark` is left out, and the caller must start
-        over. Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
-        self._mark = mark
-        self._exchange = context
-        self._gateway = context.gateway
+        """`mark` records the acceptance of a message, and is committed even if the entries change
+        nothing. With `expects_new`, creating a Patient who turns out to exist is a lost race.
+        Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
+        self._context, self._store = context, context.store
+        self._mark, self._expects_new = mark, expects_new
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
         self._conditions = lookups(self._entries)
-        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers
+        self._names = client_ids.new_names(self._entries)
+        self._is_repeatable = context.caller.idempotency_key is not None
+        self._type_of = cache(context.store.record_index.type_of)
+        self.changes: list[_Change] = []
+        self._requests: list[tuple[Step, AccessRequest]] = []
+        self._moves = Moves(context, {})
+        self._results: dict[int, StepResult] = {}
+        """The result of each entry so far, by its index."""
         self._revealed: list[bytes] = []
         """The records whose type a rejection would reveal."""
         self._dangling: dict[bytes, list[ExternalReference]] = {}
         """The references without a target in the update of each record."""
 
-    @property
-    def _request(self) -> RequestContext:
-        """The HTTP request being served. Do not use this for HL7 v2 writes, which have none."""
-        assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
-        return self._exchange
+    @asynccontextmanager
+    async def locked(self) -> AsyncIterator[None]:
+        """Keeps other writes from creating what this one looks up, so that the later of two finds
+        what the earlier has created. Raises `Busy` after waiting too long."""
+        store = self._store
+        async with (
+            store.conditional if self._conditions else nullcontext(),
+            store.names.claimed(self._names),
+            store.known_patients.claimed(self._patients.people),
+        ):
+            yield
 
-    async def destination(self) -> Destination:
-        """Returns the owner and category in which a single new resource would be stored, without
-        writing it. Raises `FhirProblem` if the write would be rejected."""
-        found = await self._match()
+    async def plan(self) -> None:
+        """Works out the `changes`. Raises `FhirProblem`, `Rejected` or `ReadError` if they are not
+        allowed. Only conditions and reads of stored content take more than one trip to a thread."""
+        context = self._context
+        found: Mapping[Lookup, Sequence[str]] = {}
+        if self._conditions:
+            found = await match_entries(context, self._entries, self._conditions, self._patients)
         async with self._logging_rejections():
-            _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
-        assert change.destination is not None, "a created resource must have a destination"
-        return change.destination
-
-    async def execute(self, token: bytes | None) -> list[StepResult]:
-        """Commits the entries and returns their results in bundle order. `token` is the fencing
-        token from before the first lookup, or None unless the write `depends_on_lookup`.
-
-        Raises `FhirProblem` (nothing is written) or `InvalidMessage` for an invalid request,
-        `Rejected` if it violates a ledger rule, and `Busy` or `NoQuorum` if it must be retried.
-        """
-        names = client_ids.new_names(self._entries)
-        async with AsyncExitStack() as held:
-            if self._conditions:
-                # Serialize conditional writes, so that the second one finds what the first created.
-                await held.enter_async_context(self._gateway.record_index.conditional)
-            await held.enter_async_context(self._gateway.record_index.names.claimed(names))
-            await held.enter_async_context(
-                self._gateway.known_patients.claimed(self._patients.people)
-            )
-            if token is not None:  # The previous holder of a lock may have failed to index.
-                await self._gateway.index_status.wait_until_resumed()
-            found = await self._match()
-            await held.enter_async_context(self._logging_rejections())
-            steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            await context.in_thread(partial(self._decide, found))
             await self._check_dangling()
-            changes = [await self._with_citation(each) for each in changes]
-            done = await self._no_op_results(changes)
-            changes = [each for each in changes if each.step.entry.index not in done]
-            mark = None if any(each.action == "keep" for each in steps) else self._mark
-            try:
-                done |= await self._commit(changes, drafts, mark, token)
-            except (Busy, CancelledError):  # Either can be raised after the commit.
-                self._gateway.index_status.note_missed_write()
-                raise
-        return [
-            done.get(each.entry.index) or _unwritten_result(each)
-            for each in sorted(steps, key=lambda each: each.entry.index)
-        ]
+            self.changes = [await self._with_citation(each) for each in self.changes]
+            await self._drop_unchanged()
+            sealed = {
+                it.record: (it.destination, it.content) for it in self.changes if it.destination
+            }
+            self._moves = Moves(context, sealed)
+            await self._moves.prepare()
 
-    async def _match(self) -> Mapping[Lookup, Sequence[str]]:
-        if not self._conditions:
-            return {}
-        return await match_entries(self._request, self._entries, self._conditions, self._patients)
+    @property
+    def is_empty(self) -> bool:
+        """Whether the plan has left nothing to commit."""
+        return not self.changes and not self._requests and self._mark is None
+
+    async def commit(self) -> int:
+        """Encrypts, signs and commits the plan, and returns the height of its block. Raises the
+        errors of `RecordWriter.write`."""
+
+        def compose(draft: Draft) -> None:
+            for each in self.changes:
+                _add(draft, each)
+            self._moves.add_to(draft)
+            for _, request in self._requests:
+                draft.builder.add(request)
+            if self._mark is not None:
+                draft.builder.add(self._mark)
+
+        moving, limits = self._moves.moving, self._store.chain.parameters()
+        targets = [each.destination for each in self.changes] + [to for to, _ in moving]
+        destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
+        room = min(limits.actions_max, limits.attachments_max) // 4
+        is_small = not moving and len(self.changes) + len(self._requests) <= room
+        async with self._logging_rejections():
+            written = await self._store.writer.write(
+                destinations,
+                compose,
+                actor=self._context.requester.principal,
+                patients=self._patients.new,
+                token=self._context.token,
+                has_room=is_small and any(each.category for each in destinations),
+            )
+        return written.committed.height
+
+    def index(self, height: int) -> None:
+        """Adds the changes committed at `height` to the record index and to `results`. A database
+        failure is only logged, because the index can catch up from the chain. Blocking."""
+        header = self._store.chain.header(height)
+        assert header is not None, "a committed block is missing from the store"
+        try:
+            deleted = [each.record for each in self.changes if each.step.action == "delete"]
+            self._store.record_index.add(
+                self._index_items(self.changes, header.timestamp_ms), deleted
+            )
+        except (Busy, OSError) as failure:
+            self._store.index_status.note_missed_write()
+            _LOG.error(
+                "a committed write will be indexed once the database recovers",
+                extra={"exception": type(failure).__name__},
+            )
+        for each in self.changes:
+            self._results[each.step.entry.index] = _written_result(each, header.timestamp_ms)
+        for step, request in self._requests:
+            stored = ledger_resources.requested_consent(self._context, request)
+            fhir_id = str(stored.resource["id"])
+            self._results[step.entry.index] = StepResult(
+                step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource
+            )
+
+    def results(self) -> list[StepResult]:
+        """Returns the result of each entry, in bundle order."""
+        return [self._results[index] for index in sorted(self._results)]
+
+    def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> None:
+        """Plans the changes, given the ids that each condition has `found`."""
+        # Names and patients come from the index. The snapshot follows, so that it has them all.
+        earlier = client_ids.check_unused(self._store, self._names)
+        if found:
+            for each in self._entries:
+                self._patients.check_references(each, found)
+        planned = plan(
+            self._entries, found, self._assign, self._patients, self._context.caller.base
+        )
+        with self._store.chain.snapshot() as state:
+            self._check_external_references(state, planned)
+            self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
+        self._check_expected_patient(self.changes)
+        self._check_deletions(self.changes)
+        self._results = {each.entry.index: _unwritten_result(each) for each in planned.steps}
 
     async def _check_dangling(self) -> None:
         """Rejects an update that adds a reference to a nonexistent resource. A broken reference
         that the stored version already has may stay, because another member can delete its target.
         Reading the stored version is logged."""
         for record, wanted in self._dangling.items():
-            (stored,) = await self._exchange.read([(record, None)])
+            (stored,) = await self._context.read_stored([(record, None)])
             if not isinstance(stored, Opened):
                 raise stored
-            kept = await self._exchange.in_thread(partial(_stored_references, stored))
+            kept = await self._context.in_thread(partial(_stored_references, stored))
             _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
 
     async def _with_citation(self, change: _Change) -> _Change:
         """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the
         hash of the version that the patient responded to, so that the response still applies.
         Reading the stored plan is authorized and logged."""
-        if (change.step.type, change.step.action) != ("CarePlan", "update"):
+        if not change.may_be_cited:
             return change
-        gateway, context = self._gateway, self._exchange
-        state = context.gateway.chain.state
-        if not await context.in_thread(lambda: CARE_PLAN.page(state, owner_of(change.record), 1)):
+        (stored,) = await self._store.reader.open(self._context.requester, [change.record])
+        if stored.content == change.content and not change.moves:
             return change
-        (stored,) = await gateway.reader.open(context.requester, [change.record])
-        content = await context.in_thread(lambda: still_cited(gateway, stored, change.content))
-        is_unchanged = stored.content == change.content and not change.moves
-        return change if is_unchanged else replace(change, content=content)
 
-    async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
-        updates = [each for each in changes if each.step.action == "update" and not each.moves]
-        same = await unchanged_records(
-            self._exchange, {each.record: (each.step.type, each.content) for each in updates}
+        def cited() -> _Change:
+            content = still_cited(self._store, stored, change.content)
+            return self._compared_by_size(replace(change, content=content), stored.entry)
+
+        return await self._context.in_thread(cited)
+
+    def _compared_by_size(self, update: _Change, stored: RecordEntry) -> _Change:
+        """Sets `may_be_unchanged` if `update` is as long as the `stored` version. A caller without
+        a read scope may compare only what they wrote themselves."""
+        chain, caller = self._store.chain, self._context.caller
+        may_compare = (
+            caller.may("r", update.step.type) or stored.actor == caller.requester.principal
         )
-        return {
+        size = Contents(chain.attachments, chain.network.chain_id).size(stored)
+        is_alike = not update.moves and size == sealed_size(len(update.content))
+        return replace(update, may_be_unchanged=may_compare and is_alike)
+
+    async def _drop_unchanged(self) -> None:
+        """Drops the updates that change nothing. The comparison reveals the stored content, so it
+        is a read. Records that the caller may not read count as changed."""
+        updates = [each for each in self.changes if each.may_be_unchanged]
+        if not updates:
+            return
+        outcomes = await self._context.read_stored([(each.record, None) for each in updates])
+        unchanged = {
             each.step.entry.index: _written_result(
-                replace(each, version=stored.version), stored.timestamp_ms
+                replace(each, version=stored.entry.version), stored.entry.timestamp_ms
             )
-            for each in updates
-            if (stored := same.get(each.record)) is not None and stored.version == each.version - 1
+            for each, stored in zip(updates, outcomes, strict=True)
+            if isinstance(stored, Opened)
+            and (stored.content, stored.entry.version) == (each.content, each.version - 1)
         }
+        self._results |= unchanged
+        self.changes = [each for each in self.changes if each.step.entry.index not in unchanged]
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:
+        """Logs an access to the records whose type a rejection reveals."""
         try:
             yield
         except (FhirProblem, Rejected, Denied, Erased):
-            if isinstance(self._exchange, RequestContext):  # HL7 v2 ACKs have no content.
-                await self._exchange.logged({owner_of(each) for each in self._revealed})
-                self._exchange.omitted.raise_if_unavailable()
+            if self._context.read_unlogged is None:
+                await self._context.logged({owner_of(each) for each in self._revealed})
+                self._context.omitted.raise_if_unavailable()
             raise
 
     def _has_other_type(self, record: bytes, resource_type: str) -> bool:
         """Returns whether `record` is known not to be a `resource_type`. A record's type is
         confidential, so it is revealed only to a caller who may read the record, and that read is
         logged."""
-        known = self._gateway.record_index.type_of(record)
-        if known in {None, resource_type} or not self._request.may_read(record):
+        known = self._type_of(record)
+        if known in {None, resource_type} or not self._context.may_read(record):
             return False
         self._revealed.append(record)
         return True
-
-    def _compose(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
-        earlier = client_ids.check_unused(self._gateway, client_ids.new_names(self._entries))
-        if found:
-            for each in self._entries:
-                self._patients.check_references(each, found)
-        planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
-        with self._gateway.chain.snapshot() as state:
-            self._check_external_references(state, planned)
-            composed = self._changes(StoredRecords(self._gateway, state, earlier), planned.steps)
-        self._check_deletions(composed[1])
-        return composed
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
         """Returns a new resource's record id, whose prefix is the id of `owner`. If an earlier
@@ -241,7 +308,7 @@ class TransactionWriter:
         chosen = self._owner(entry, owner)
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
-            state = decoded(self._gateway.chain.state)
+            state = decoded(self._store.chain.state)
             for each in same_person(state, chosen):  # The patient may have been merged since.
                 record = new if each == chosen else self._new_record(entry, each)
                 if queries.record(state, record) is not None:
@@ -249,10 +316,10 @@ class TransactionWriter:
         return record_id(new)
 
     def _new_record(self, entry: Entry, owner: bytes) -> bytes:
-        request, random = entry.request, self._exchange.random_for(entry, owner)
+        request, random = entry.request, self._context.random_for(entry, owner)
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
-            return client_ids.new_record(self._gateway, owner, *name, random)
+            return client_ids.new_record(self._store, owner, *name, random)
         return new_record_id(owner, random(16))
 
     def _owner(self, entry: Entry, owner: Owner) -> bytes:
@@ -265,7 +332,7 @@ class TransactionWriter:
                 # `_check_external_references` verifies that the patient exists.
                 return owner.patient
             case OwnOrganization():
-                return self._gateway.chain.owner
+                return self._store.chain.owner
 
     def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
         updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
@@ -287,10 +354,10 @@ class TransactionWriter:
             return
         changed = {each.record for each in changes}
         used = {one for each in changes for one in referenced_records(each.step.resource)}
-        with self._gateway.record_index.view(self._exchange.requester) as view:
+        with self._store.record_index.view(self._context.requester) as view:
             for each in deletions:
                 fhir_id = record_id(each.record)
-                stored = view.referrers(fhir_id, self._gateway.chain.owner, len(changed) + 1)
+                stored = view.referrers(fhir_id, self._store.chain.owner, len(changed) + 1)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
@@ -312,36 +379,36 @@ class TransactionWriter:
             return False
         return not self._has_other_type(record, external.type)
 
-    def _changes(self, stored: StoredRecords, steps: tuple[Step, ...]) -> _Composed:
-        changes: list[_Change] = []
-        drafts: list[tuple[Step, AccessRequest]] = []
+    def _add_changes(self, stored: StoredRecords, steps: tuple[Step, ...]) -> None:
         state = stored.state
         written = {
             record: step
             for step in steps
             if step.action in {"create", "update"} and (record := self._record_of(step))
         }
-        chosen = categories(written, self._gateway.category_rules, stored)
+        chosen = categories(written, self._store.category_rules, stored)
         _check_put_creates(steps)
         for step in steps:
             if step.resource is not None and is_ledgers(step.resource):
-                drafts.append((step, ledger_resources.to_access_request(self._request, step)))
+                self._requests.append(
+                    (step, ledger_resources.to_access_request(self._context, step))
+                )
             elif step.action == "create":
                 created = self._creation(step, chosen)
                 if not self._is_repeatable or queries.record(state, created.record) is None:
-                    changes.append(created)
+                    self.changes.append(created)
             elif step.action == "keep":
                 self._patients.check_found(step)
+                if self._expects_new:
+                    raise Rejected("principal.exists", "principal")
             elif step.action in {"update", "delete"} and step.id is not None:
                 change = self._revision(state, step, chosen)
                 if change is not None:
-                    changes.append(change)
-        self._check_expected_patient(changes)
-        return steps, changes, drafts
+                    self.changes.append(change)
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
-        """Rejects a write for anyone but the patient in the `Medlock-Patient` header, if set."""
-        named = self._exchange.headers.get(PATIENT_HEADER)
+        """Rejects a write for anyone but the patient whom the caller expects, if any."""
+        named = self._context.caller.expected_patient
         if named is None:
             return
         patient = to_pseudonym(named)
@@ -393,10 +460,20 @@ class TransactionWriter:
         self._patients.check_update(step, record, entry.version)
         target = target_of(state, record)
         assert target is not None, "a committed record is missing from the state"
-        stays = chosen[record] == StoredRecords(self._gateway, state).category(record)
+        stays = chosen[record] == StoredRecords(self._store, state).category(record)
         destination = Destination(owner_of(record), target.category if stays else chosen[record])
         content = canonical(step.resource)
-        return _Change(step, record, entry.version + 1, destination, content, moves=not stays)
+        is_plan = step.type == "CarePlan" and bool(CARE_PLAN.page(state, owner_of(record), 1))
+        update = _Change(
+            step,
+            record,
+            entry.version + 1,
+            destination,
+            content,
+            moves=not stays,
+            may_be_cited=is_plan,
+        )
+        return self._compared_by_size(update, entry)
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
@@ -412,11 +489,11 @@ class TransactionWriter:
                 fix = "create the resource with POST, or choose a different id"
                 raise problem(405, "fhir.update_as_create", text, url, fix=fix)
             raise unknown(url)
-        if entry.organization != self._gateway.chain.member:
+        if entry.organization != self._store.chain.member:
             text = "only the organization that wrote this resource may change it"
             raise problem(403, "record.not_author", text, url)
         # The ledger decides too, but the remaining checks would reveal the type and content first.
-        decision = self._exchange.permissions(state).decision(record)
+        decision = self._context.permissions(state).decision(record)
         if decision is not None and not decision.permit:
             raise Erased if decision.why == "scope.erased" else Denied(decision)
         # A deleted record has no content whose read could be logged, so its type is not compared.
@@ -428,7 +505,7 @@ class TransactionWriter:
 
     def _entry_of(self, state: DecodedState, record: bytes | None) -> RecordEntry | None:
         """Returns a record's ledger entry, or None if it is unknown or hidden from the caller."""
-        if record is None or self._exchange.permissions(state).hides(record):
+        if record is None or self._context.permissions(state).hides(record):
             return None
         return queries.record(state, record)
 
@@ -436,87 +513,13 @@ class TransactionWriter:
         owner = to_pseudonym(step.id or "")
         if owner is None or step.type != "Patient":
             return to_record(step.id or "")
-        with self._gateway.record_index.view(self._exchange.requester) as view:
-            found = view.written_by(self._gateway.chain.owner).everything(owner, None, ("Patient",))
+        with self._store.record_index.view(self._context.requester) as view:
+            found = view.written_by(self._store.chain.owner).everything(owner, None, ("Patient",))
         return found[0] if found else None
-
-    async def _commit(
-        self,
-        changes: Sequence[_Change],
-        drafts: Sequence[tuple[Step, AccessRequest]],
-        mark: GatewayMark | None,
-        token: bytes | None,
-    ) -> dict[int, StepResult]:
-        """Commits the record `changes` and access requests (`drafts`) as one ledger transaction.
-        Returns the results by bundle entry index. `mark`, if given, records an HL7 v2 message as
-        accepted."""
-        if not changes and not drafts and mark is None:
-            return {}
-        gateway = self._gateway
-        sealed = {it.record: (it.destination, it.content) for it in changes if it.destination}
-        moves = Moves(self._exchange, sealed)
-        await moves.prepare()
-        destinations = [
-            to for to, _ in (*sealed.values(), *moves.moving) if not self._patients.is_new(to.owner)
-        ]
-
-        def compose(draft: Draft) -> None:
-            for each in changes:
-                _add(draft, each)
-            moves.add_to(draft)
-            for _, request in drafts:
-                draft.builder.add(request)
-            if mark is not None:
-                draft.builder.add(mark)
-
-        limits = gateway.chain.parameters()
-        room = min(limits.actions_max, limits.attachments_max) // 4
-        is_small = not moves.moving and len(changes) + len(drafts) <= room
-        async with gateway.record_index.being_written([each.record for each in changes]):
-            written = await gateway.writer.write(
-                destinations,
-                compose,
-                actor=self._exchange.requester.principal,
-                patients=self._patients.new,
-                token=token,
-                has_room=is_small and any(each.category for each in destinations),
-            )
-            updated_ms = await self._exchange.in_thread(
-                lambda: self._update_index(changes, written.committed.height)
-            )
-        requests = {
-            step.entry.index: await self._request_result(step, each) for step, each in drafts
-        }
-        return {
-            each.step.entry.index: _written_result(each, updated_ms) for each in changes
-        } | requests
-
-    async def _request_result(self, step: Step, request: AccessRequest) -> StepResult:
-        stored = await self._exchange.in_thread(
-            lambda: ledger_resources.requested_consent(self._request, request)
-        )
-        fhir_id = str(stored.resource["id"])
-        return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
-
-    def _update_index(self, changes: Sequence[_Change], height: int) -> int:
-        """Adds the `changes` committed at `height` to the vault and the record index, and returns
-        their commit time in ms. A failure to add them is logged instead of raised, because the data
-        can be recovered from the chain."""
-        gateway, updated_ms = self._gateway, _time_of(self._exchange, height)
-        try:
-            deleted = [each.record for each in changes if each.step.action == "delete"]
-            gateway.record_index.add(self._index_items(changes, updated_ms), deleted)
-        except (Busy, OSError) as failure:
-            gateway.index_status.note_missed_write()
-            _LOG.error(
-                "a committed write will be indexed once the database recovers",
-                extra={"exception": type(failure).__name__},
-            )
-        return updated_ms
 
     def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
         written = [each for each in changes if each.step.action != "delete"]
-        with self._gateway.chain.snapshot() as state:
+        with self._store.chain.snapshot() as state:
             targets = {each.record: target_of(state, each.record) for each in written}
         item: list[IndexItem] = []
         for each in written:
@@ -529,15 +532,6 @@ class TransactionWriter:
                 )
             )
         return item
-
-
-def depends_on_lookup(entries: Sequence[Entry]) -> bool:
-    """Returns whether a search, a client-assigned id or a patient number decides which records the
-    bundle `entries` write. Blocking."""
-    requests = (each.request for each in entries if each.request)
-    return bool(lookups(entries)) or any(
-        each.type == "Patient" or client_ids.is_client_id(each.id or "") for each in requests
-    )
 
 
 def _check_put_creates(steps: Sequence[Step]) -> None:
@@ -593,12 +587,6 @@ def _add(draft: Draft, change: _Change) -> None:
             draft.retract(change.record, change.version)
 
 
-def _time_of(context: Caller, height: int) -> int:
-    block = context.gateway.chain.block(height)
-    assert block is not None, "a committed block is missing from the store"
-    return block.header.timestamp_ms
-
-
 def _written_result(change: _Change, updated_ms: int) -> StepResult:
     status = {"create": 201, "update": 200}.get(change.step.action, 204)
     resource = None if change.step.action == "delete" else change.step.resource
@@ -610,35 +598,3 @@ def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a bundle entry that writes nothing: a conditional create that found a
     match, a create or delete that has already happened, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
-
-
-async def unchanged_records(
-    context: Caller, updates: Mapping[bytes, tuple[str, bytes]]
-) -> dict[bytes, RecordEntry]:
-    """Finds the updates that change nothing, and returns their records' current ledger entries.
-
-    `updates` maps record ids to (type, content). The comparison reveals the stored content, so it
-    is authorized and logged as a read. Records that the caller may not read count as changed. If
-    the caller's token has no read scope, so do records that someone else wrote last.
-    """
-    chain = context.gateway.chain
-    contents = Contents(chain.attachments, context.gateway.chain.network.chain_id)
-
-    def of_equal_size() -> list[bytes]:
-        with chain.snapshot() as state:
-            return [
-                record
-                for record, (resource_type, content) in updates.items()
-                if (entry := queries.record(state, record)) is not None
-                and (context.may("r", resource_type) or entry.actor == context.requester.principal)
-                and contents.size(entry) == sealed_size(len(content))
-            ]
-
-    candidates = await context.in_thread(of_equal_size) if updates else []
-    if not candidates:
-        return {}
-    return {
-        each.record: each.entry
-        for each in await context.read([(record, None) for record in candidates])
-        if isinstance(each, Opened) and each.content == updates[each.record][1]
-    }

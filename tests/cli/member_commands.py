@@ -25,7 +25,7 @@ from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, finge
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from gateway.gateway import GatewaySettings
-from gateway.http.routes import extension_of
+from gateway.plugin import extension_of
 from ledger.actions import Action
 from ledger.prepare import prepare
 from node.api.server.app import make_app

@@ -22,7 +22,7 @@ OBTAINED_BY = {
     "gateway/records/reading.py:_chunks": ("stream",),
     "gateway/records/reading.py:_decrypt": ("_open",),
     "gateway/index/record_index.py:_open_and_add": ("index",),
-    "gateway/index/record_index.py:open_own": ("open_own",),
+    "gateway/hl7v2/unlogged.py:read_unlogged": ("read_unlogged",),
     "node/api/routes/attachments.py:_open": ("get_attachment",),
     "node/api/routes/records.py:_sealed_content": ("_with_content",),
     "node/network/replication.py:_read_response": "peers get only what this node stores",

@@ -70,6 +70,7 @@ class Supply:
         settings: EpcisSettings,
     ) -> None:
         self._chain = chain
+        self.executor = executor
         self.products = ProductKeys(chain)
         self.binding = settings.binding
         self.visibility = settings.visibility

@@ -41,7 +41,7 @@ async def capture(context: RequestContext) -> web.Response:
         behaviour = "rollback"  # Later events must not ship what an earlier one failed to bring in.
     raw = await _body(context)
     try:
-        job = await context.gateway.supply.captures.accept(context.caller, raw, behaviour, options)
+        job = await context.supply.captures.accept(context.caller, raw, behaviour, options)
     except EpcisProblem as error:
         if error.status == 413:
             error.headers.update(LIMIT_HEADERS)
@@ -54,7 +54,7 @@ async def capture(context: RequestContext) -> web.Response:
 async def jobs(context: RequestContext) -> web.Response:
     """Handles `GET /capture` by listing the caller's own jobs, newest first."""
     page = per_page(context)
-    store, after = context.gateway.supply.jobs, _after(context)
+    store, after = context.supply.jobs, _after(context)
     rest = await context.in_thread(lambda: store.page(context.caller, after, page + 1))
     more = rest[page - 1 : page + 1]
     last = more[0] if len(more) == 2 else None
@@ -72,7 +72,7 @@ async def job(context: RequestContext) -> web.Response:
         name = b""
     if len(name) != JOB_ID_BYTES or name.hex() != text:
         raise not_found("capture_job", "path.captureID")
-    store = context.gateway.supply.jobs
+    store = context.supply.jobs
     found = await context.in_thread(lambda: store.get(context.caller, name))
     if found is None:
         raise not_found("capture_job", "path.captureID")
@@ -84,7 +84,7 @@ async def capture_event(context: RequestContext) -> web.Response:
     """Handles `POST /events` by capturing one event and returning it once it is committed."""
     options = context.capture_options()
     raw = await _body(context)
-    captured, is_export = await context.gateway.supply.captures.capture(raw, options)
+    captured, is_export = await context.supply.captures.capture(raw, options)
     location = f"{context.base}/events/{quote(captured.id, safe='')}"
     headers = {"Location": location, "GS1-EPC-Format": "Never_Translates"}
     if is_export:

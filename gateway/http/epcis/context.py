@@ -18,13 +18,14 @@ from client.epcis.planning import CaptureOptions
 from client.epcis.reader import epoch_ms
 from client.event_capture import Visibility
 from client.fhir_json import Value, canonical, parse
+from gateway.core.chain import Chain
 from gateway.epcis.model import names
 from gateway.epcis.model.documents import EPC_FORMATS, MEDLOCK_NAMESPACE, MEDLOCK_PREFIX, EpcFormat
 from gateway.epcis.model.query import QueryContext
 from gateway.epcis.problem import EpcisProblem
 from gateway.epcis.service.jobs import Behaviour
-from gateway.gateway import Gateway
-from gateway.http.app_keys import gateway_of
+from gateway.epcis.service.supply import Supply
+from gateway.http.app_keys import CHAIN, EVENT_INDEX_STATUS, SUPPLY
 from gateway.http.fhir.negotiation import accepts
 from node.api.server.bodies import read_bounded
 from node.api.server.calls import Call
@@ -73,7 +74,8 @@ class RequestContext:
     """An EPCIS request whose headers have been validated."""
 
     call: Call
-    gateway: Gateway
+    chain: Chain
+    supply: Supply
     epc_format: EpcFormat
     prefixes: Mapping[str, str]
 
@@ -102,14 +104,14 @@ class RequestContext:
 
     @property
     def now_ms(self) -> int:
-        return self.gateway.chain.clock.wall_ms()
+        return self.chain.clock.wall_ms()
 
     @property
     def query(self) -> list[tuple[str, str]]:
         return list(self.request.query.items())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await self.gateway.chain.in_thread(work)
+        return await self.chain.in_thread(work)
 
     async def document(self) -> dict[str, Value]:
         """Reads the request body, which must be a small JSON object."""
@@ -140,7 +142,7 @@ class RequestContext:
         if no_patient and patient is not None:
             raise _wrong_header(NO_PATIENT_HEADER, f"false, because {PATIENT_HEADER} is given")
         return CaptureOptions(
-            binding=self.gateway.supply.binding,
+            binding=self.supply.binding,
             visibility=self._visibility(),
             patient=patient,
             no_patient=no_patient,
@@ -164,9 +166,7 @@ class RequestContext:
         return value == "true"
 
     def _visibility(self) -> Visibility:
-        requested = self.request.headers.get(
-            VISIBILITY_HEADER, self.gateway.supply.visibility
-        ).strip()
+        requested = self.request.headers.get(VISIBILITY_HEADER, self.supply.visibility).strip()
         if requested not in get_args(Visibility):
             raise _wrong_header(VISIBILITY_HEADER, " or ".join(get_args(Visibility)))
         return cast("Visibility", requested)
@@ -199,11 +199,12 @@ def served(
             )
         _check_versions(request)
         negotiated = _epc_format(request), _extensions(request)
-        gateway = gateway_of(call)
-        await gateway.supply.load()
+        await request.app[SUPPLY].load()
         if request.method == "GET":
-            await gateway.event_index_status.wait_until_complete()
-        return await work(RequestContext(call, gateway, *negotiated))
+            await request.app[EVENT_INDEX_STATUS].wait_until_complete()
+        return await work(
+            RequestContext(call, request.app[CHAIN], request.app[SUPPLY], *negotiated)
+        )
 
     return respond
 

@@ -43,7 +43,7 @@ async def one(context: RequestContext) -> web.Response:
     check_no_parameters(context)
     name = canonical_identifier(context.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
-    events = context.gateway.supply.events
+    events = context.supply.events
     page = await events.page(context.caller, query, None, None, query.per_page)
     if not page.events:
         raise not_found("event", "path.eventID")
@@ -55,7 +55,7 @@ async def shipment_file(context: RequestContext) -> web.Response:
     """Handles `GET /shipments/{eventID}`, a Medlock extension, by returning the EPCIS XML file that
     tells a customer which goods the shipment contains."""
     check_no_parameters(context)
-    raw = await context.gateway.supply.shipments.file(context.call.arguments["eventID"])
+    raw = await context.supply.shipments.file(context.call.arguments["eventID"])
     return web.Response(body=raw, content_type=XML)
 
 
@@ -70,13 +70,13 @@ async def found(
 ) -> web.Response:
     """Runs the event query `query` and responds with one page of events. The response gives `name`
     as the name of the query."""
-    events = context.gateway.supply.events
+    events = context.supply.events
     if query.max_event_count is not None and query.token is None:
         await events.check_count(context.caller, query, query.max_event_count)
     if query.order_by not in {None, "eventTime", "recordTime"}:
         return await _ordered(context, query, name)
     if query.token is None:
-        cursor = _Cursor.first(await context.in_thread(context.gateway.supply.index.bound), query)
+        cursor = _Cursor.first(await context.in_thread(context.supply.index.bound), query)
     else:
         cursor = _Cursor.of(tokens.read(context, query.token, 4))
     wanted = query.per_page if cursor.left is None else min(query.per_page, cursor.left)
@@ -92,7 +92,7 @@ async def _ordered(context: RequestContext, query: Query, name: str) -> web.Resp
     if query.token is not None:
         (skipped,) = tokens.read(context, query.token, 1)
     maximum = query.limit or SCANNED_EVENTS_MAX
-    everything = await context.gateway.supply.events.ordered(context.caller, query, maximum)
+    everything = await context.supply.events.ordered(context.caller, query, maximum)
     end = skipped + query.per_page
     following = (end,) if len(everything) > end else None
     return _page(context, everything[skipped:end], name, following)

@@ -69,8 +69,8 @@ def listing(top: TopLevel) -> Handler:
 
     async def respond(context: RequestContext) -> web.Response:
         page, (after,) = per_page(context), tokens.position(context, 1)
-        index, (facet,) = context.gateway.supply.index, top.facets
-        found = await context.gateway.search_executor.run(
+        index, (facet,) = context.supply.index, top.facets
+        found = await context.supply.executor.run(
             context.caller, lambda: index.listed(facet, top.standard, after, page + 1)
         )
         return _listed(context, found[:page], (after + page,) if len(found) > page else None)
@@ -98,7 +98,7 @@ def _listed(
 async def epcs(context: RequestContext) -> web.Response:
     """Handles `GET /epcs` by listing each item that occurs in any event."""
     page, (number, skipped) = per_page(context), tokens.position(context, 2)
-    found = await context.gateway.supply.events.epcs(context.caller, (number, skipped), page)
+    found = await context.supply.events.epcs(context.caller, (number, skipped), page)
     return _listed(context, found.names, found.next)
 
 
@@ -119,7 +119,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
     """Returns a query condition for the value that the URL path names under `top`, such as
     `shipping` in `/bizSteps/shipping`. Raises `EpcisProblem` (404) if the value is unknown."""
     name = canonical_name(context, top)
-    index = context.gateway.supply.index
+    index = context.supply.index
     if name not in top.standard and not await context.in_thread(
         lambda: index.known(top.facets, [name])
     ):

@@ -14,27 +14,27 @@ from node.api.auth.access import Scope
 
 
 async def listed(context: RequestContext) -> web.Response:
-    return _page(context, [each.to_json() for each in context.gateway.supply.queries.all()])
+    return _page(context, [each.to_json() for each in context.supply.queries.all()])
 
 
 async def create(context: RequestContext) -> web.Response:
     document = await context.document()
-    query = await context.gateway.supply.queries.create(context.caller, document)
+    query = await context.supply.queries.create(context.caller, document)
     location = f"{context.base}/queries/{query.name}"
     return json_response(context, query.to_json(), 201, {"Location": location})
 
 
 async def one(context: RequestContext) -> web.Response:
     check_no_parameters(context)
-    query = context.gateway.supply.queries.get(_name(context))
+    query = context.supply.queries.get(_name(context))
     return json_response(context, query.to_json())
 
 
 async def delete(context: RequestContext) -> web.Response:
     """Deletes a named query. Only its creator and node operators may do so."""
-    query = context.gateway.supply.queries.get(_name(context))
+    query = context.supply.queries.get(_name(context))
     _check_owner(context, query.caller)
-    await context.gateway.supply.subscriptions.delete_query(query.name)
+    await context.supply.subscriptions.delete_query(query.name)
     return web.Response(status=204)
 
 
@@ -44,13 +44,13 @@ async def found(context: RequestContext) -> web.StreamResponse:
     if context.request.headers.get("Upgrade", "").lower() == "websocket":
         return await sockets.subscribe(context, name)
     sockets.check_no_controls(context.query)
-    query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
+    query = await context.in_thread(lambda: context.supply.queries.parsed(name))
     return await events.found(context, events.paged(query, context), name)
 
 
 async def subscribe(context: RequestContext) -> web.Response:
     document = await context.document()
-    subscriptions = context.gateway.supply.subscriptions
+    subscriptions = context.supply.subscriptions
     subscription = await subscriptions.create(
         context.caller, _name(context), document, context.epc_format
     )
@@ -59,21 +59,21 @@ async def subscribe(context: RequestContext) -> web.Response:
 
 
 async def subscriptions(context: RequestContext) -> web.Response:
-    query = context.gateway.supply.queries.get(_name(context))
-    kept = context.gateway.supply.subscriptions
+    query = context.supply.queries.get(_name(context))
+    kept = context.supply.subscriptions
     return _page(context, [kept.to_json(each) for each in kept.of_query(query.name)])
 
 
 async def subscription(context: RequestContext) -> web.Response:
     check_no_parameters(context)
-    kept = context.gateway.supply.subscriptions
+    kept = context.supply.subscriptions
     return json_response(context, kept.to_json(_subscription(context)))
 
 
 async def unsubscribe(context: RequestContext) -> web.Response:
     wanted = _subscription(context)
     _check_owner(context, wanted.caller)
-    await context.gateway.supply.subscriptions.delete(wanted)
+    await context.supply.subscriptions.delete(wanted)
     return web.Response(status=204)
 
 
@@ -90,7 +90,7 @@ def _subscription(context: RequestContext) -> Subscription:
         name = b""
     if len(name) != SUBSCRIPTION_ID_BYTES or name.hex() != text:
         name = b""
-    return context.gateway.supply.subscriptions.get(_name(context), name)
+    return context.supply.subscriptions.get(_name(context), name)
 
 
 def _check_owner(context: RequestContext, owner: bytes) -> None:

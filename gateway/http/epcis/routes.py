@@ -94,7 +94,7 @@ _PARAMETER_DESCRIPTIONS: Final = {
 
 def _unless_suspended(work: Handler) -> Handler:
     async def checked(context: RequestContext) -> web.StreamResponse:
-        if await context.gateway.supply.events.is_suspended():
+        if await context.supply.events.is_suspended():
             code = "organization.suspended"
             cause = "this organization has been suspended by the consortium"
             raise EpcisProblem(403, "SecurityException", code, cause, fix=REJECTIONS[code].fix)

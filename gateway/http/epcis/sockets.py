@@ -73,7 +73,7 @@ async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
     """Streams the results of the named query `name` over a WebSocket, until the client disconnects,
     the query is deleted, the access token expires or the node stops."""
     controls = controls_of(context.query)
-    query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
+    query = await context.in_thread(lambda: context.supply.queries.parsed(name))
     api = context.call.api
     with api.streams.taken(context.call.authenticated.party, EVENT_STREAMS_CALLER_MAX):
         socket = web.WebSocketResponse(
@@ -108,7 +108,7 @@ async def _send(
     query: Query,
     controls: Controls,
 ) -> None:
-    supply, clock = context.gateway.supply, context.gateway.chain.clock
+    supply, clock = context.supply, context.chain.clock
     sent = supply.indexer.progress.settled
     if controls.initial_ms is not None:
         query, sent = query.since(controls.initial_ms), 0
@@ -135,7 +135,7 @@ async def _send_new(
 ) -> int:
     """Sends the query's results after event number `sent` over the WebSocket, and returns the
     number of the last event searched. `controls` has the subscription's options."""
-    supply = context.gateway.supply
+    supply = context.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:
         page = await supply.events.next_for_subscriber(
@@ -160,7 +160,7 @@ async def _listen(socket: web.WebSocketResponse) -> None:
 async def _watch(context: RequestContext, name: str) -> None:
     """Waits until the named query `name` is deleted, which ends its WebSocket subscription. Raises
     `Problem` if the caller loses access first."""
-    queries = context.gateway.supply.queries
+    queries = context.supply.queries
     wanted = queries.find(name)
     while queries.find(name) is wanted:
         await asyncio.sleep(WAIT_S_MAX)

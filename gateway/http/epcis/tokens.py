@@ -19,13 +19,13 @@ _DOMAIN: Final = b"medlock epcis page"
 def make(context: RequestContext, numbers: Numbers) -> str:
     """Encodes the page position `numbers` as a token valid only for this caller and query."""
     body = msgspec.msgpack.encode(numbers)
-    return seal_page(body, context.gateway.supply.token_key, *_token_context(context))
+    return seal_page(body, context.supply.token_key, *_token_context(context))
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
     """Decodes the page token `text` into the `count` integers that say where the page starts.
     Raises `EpcisProblem` (400) if it is invalid or was issued for another query."""
-    body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
+    body = open_page(text, context.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:
         raise _invalid_token()

@@ -18,22 +18,22 @@ from client.crypto.category import CategoryKey
 from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.crypto.label import encode_label
 from client.fhir_json import canonical
-from gateway.fhir.bundles import Request, SingleWrite, location
+from gateway.fhir.bundles import Request, location
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements, without_server_elements
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.references import relative
 from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
-from gateway.http.fhir.context import RequestContext, Resource, resource_response, version_headers
+from gateway.http.fhir.context import RequestContext, resource_response, version_headers
 from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
-from gateway.http.fhir.reads import resolve_record, version_in_path
-from gateway.http.fhir.writes import check_query, check_valid
+from gateway.http.fhir.reads import version_in_path
+from gateway.http.fhir.writes import check_query, valid_resource
 from gateway.index.record_index import IndexItem
-from gateway.records.writing import Destination, Draft
-from gateway.repository.client_ids import resolve_references
+from gateway.records.writing import Draft
 from gateway.repository.errors import unknown
 from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
-from gateway.repository.transactions import TransactionWriter
+from gateway.repository.resolving import resolve_record
 from ledger.ids import new_record_id
 from node.api.server.bodies import too_slow
 from node.api.server.body_memory import HELD
@@ -81,21 +81,19 @@ async def create(context: RequestContext) -> web.Response:
 
 
 async def _create_resource(context: RequestContext) -> web.Response:
-    resource = await context.resource("Binary")
-    await check_valid(context, resource)
-    resource = await _resolved(context, resource)
-    destination = await _destination(context, resource)
+    resource = await context.body(partial(valid_resource, Request("POST", "Binary")))
+    resource, destination = await context.repository.plan_upload(resource)
     owner = destination.owner
     bare = without_server_elements(resource)
-    record = new_record_id(owner, context.gateway.chain.random(16))
+    record = new_record_id(owner, context.store.chain.random(16))
     content = canonical(bare)
-    async with context.gateway.record_index.being_written([record]):
-        written = await context.gateway.writer.write(
+    async with context.store.record_index.being_written([record]):
+        written = await context.store.writer.write(
             [destination],
             lambda draft: draft.put(destination, content, record),
-            actor=context.requester.principal,
+            actor=context.caller.requester.principal,
         )
-        key = await context.gateway.writer.key_for(owner, destination.category)
+        key = await context.store.writer.key_for(owner, destination.category)
         return await _created(context, record, written.committed.height, key, bare)
 
 
@@ -117,23 +115,22 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     context.request[HELD].hold(STREAM_BYTES)
     context.call.api.check_writable()
     header = context.request.headers.get(SECURITY_CONTEXT, "")
-    local = relative(header, context.base)
+    local = relative(header, context.caller.base)
     if local is None:
         raise _no_owner(422 if header else 400)
     rest: Resource = {
         "resourceType": "Binary",
         "securityContext": {"reference": f"{local[0]}/{local[1]}"},
     }
-    rest = await _resolved(context, rest)
     try:
-        destination = await _destination(context, rest)
+        rest, destination = await context.repository.plan_upload(rest)
     except FhirProblem:
         raise _no_owner(422) from None
     owner = destination.owner
     size = await _declared_size(context)
     head, tail = head_and_tail(media_type, rest)
-    record = new_record_id(owner, context.gateway.chain.random(16))
-    key = await context.gateway.writer.key_for(owner, destination.category)
+    record = new_record_id(owner, context.store.chain.random(16))
+    key = await context.store.writer.key_for(owner, destination.category)
     uploaded = await _upload(context, record, key, (head, size, tail))
 
     def compose(draft: Draft) -> None:
@@ -144,9 +141,9 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
             )
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
-    async with context.gateway.record_index.being_written([record]):
-        written = await context.gateway.writer.write(
-            [destination], compose, actor=context.requester.principal, timeout_s=COMMIT_S
+    async with context.store.record_index.being_written([record]):
+        written = await context.store.writer.write(
+            [destination], compose, actor=context.caller.requester.principal, timeout_s=COMMIT_S
         )
         described: Resource = {"contentType": media_type, **rest}
         return await _created(context, record, written.committed.height, key, described)
@@ -162,25 +159,13 @@ async def _declared_size(context: RequestContext) -> int:
             "http.content-length",
             fix="send a Content-Length header instead of a chunked body",
         )
-    parameters = await context.in_thread(context.gateway.chain.parameters)
+    parameters = await context.in_thread(context.store.chain.parameters)
     whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
     if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
         raise problem(
             413, "http.body_too_large", "the Binary is too large to store", "http.content-length"
         )
     return size
-
-
-async def _resolved(context: RequestContext, resource: Resource) -> Resource:
-    """Returns `resource` with client-assigned ids in its references replaced by ledger ids."""
-    entry = SingleWrite(0, None, resource, None)
-    (resolved,) = await context.in_thread(lambda: resolve_references(context, [entry]))
-    return resolved.resource or resource
-
-
-async def _destination(context: RequestContext, resource: Resource) -> Destination:
-    entry = SingleWrite(0, None, resource, Request("POST", "Binary"))
-    return await TransactionWriter(context, [entry]).destination()
 
 
 def _no_owner(status: int) -> FhirProblem:
@@ -199,7 +184,7 @@ async def _upload(
     """Encrypts the request body as it arrives, and writes it to the node's attachment store as the
     content of `record`. `key` is the category key. `parts` is (the Binary's JSON before the data,
     the body's size in bytes, the JSON after the data)."""
-    chain = context.gateway.chain
+    chain = context.store.chain
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
     data_key = DataKey(
@@ -267,17 +252,17 @@ def _finish_upload(sealer: ContentSealer, writer: AttachmentWriter, tail: bytes)
 async def _created(
     context: RequestContext, record: bytes, height: int, key: CategoryKey, described: Resource
 ) -> web.Response:
-    block = await context.in_thread(lambda: context.gateway.chain.block(height))
+    block = await context.in_thread(lambda: context.store.chain.block(height))
     assert block is not None, "a committed block is missing from the store"
     at_ms = block.header.timestamp_ms
     shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
     item = IndexItem(record, 1, name.category, name.author, at_ms, shown)
-    await context.in_thread(lambda: context.gateway.record_index.add([item]))
+    await context.in_thread(lambda: context.store.record_index.add([item]))
     fhir_id = record_id(record)
     headers = {
         **version_headers(1, at_ms),
-        "Location": f"{context.base}/{location('Binary', fhir_id, 1)}",
+        "Location": f"{context.caller.base}/{location('Binary', fhir_id, 1)}",
     }
     if context.prefer.returns == "minimal":
         return web.Response(status=201, headers=headers)
@@ -289,16 +274,16 @@ async def _created(
 async def read(context: RequestContext) -> web.StreamResponse:
     """Handles a read of a Binary. Returns its raw bytes unless the client asks for FHIR."""
     version = version_in_path(context)
-    record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
-    stream = await context.gateway.reader.stream(context.requester, record, version)
-    known = await context.in_thread(lambda: context.gateway.record_index.type_of(record))
+    record = await resolve_record(context.repository, "Binary", str(context.call.arguments["id"]))
+    stream = await context.store.reader.stream(context.caller.requester, record, version)
+    known = await context.in_thread(lambda: context.store.record_index.type_of(record))
     if known not in {None, "Binary"}:
         raise unknown()
     entry = stream.entry
     headers = version_headers(entry.version, entry.timestamp_ms)
     if entry.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
-    parts = BinaryParts(stream.chunks, context.gateway.chain)
+    parts = BinaryParts(stream.chunks, context.store.chain)
     await parts.open()
     if wants_resource(context.request, parts.media_type):
         chunks = parts.as_fhir(record_id(stream.record), entry)

@@ -17,19 +17,21 @@ from gateway.fhir.bundles import (
     read_bundle,
     response_bundle,
 )
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, outcome, problem
 from gateway.fhir.planning import EntryNames, Lookup
 from gateway.fhir.search.problem import SearchProblem
-from gateway.fhir.supported import Interaction
-from gateway.http.fhir import reads
-from gateway.http.fhir.context import RequestContext, Resource
+from gateway.fhir.supported import Interaction, check_interaction, known_type
+from gateway.http.fhir.context import RequestContext, as_resource
 from gateway.http.fhir.negotiation import version_in
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
-from gateway.http.fhir.writes import check_query, execute, representation
+from gateway.http.fhir.writes import check_query, representation
 from gateway.repository import errors
 from gateway.repository.client_ids import is_client_id
 from gateway.repository.conditions import with_ids
+from gateway.repository.resources import FoundVersion
 from gateway.repository.transactions import StepResult
+from gateway.repository.writes import EntryWrites
 
 BATCH_CONCURRENCY: Final = 8
 """The number of batch entries processed concurrently."""
@@ -45,8 +47,7 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 async def bundle(context: RequestContext) -> Resource:
     """Handles `POST` to the FHIR base URL by executing a transaction or batch bundle."""
     check_query(context)
-    value = await context.resource("Bundle")
-    parsed = await context.in_thread(lambda: read_bundle(value))
+    parsed = await context.body(lambda body: read_bundle(as_resource(body, "Bundle")))
     if parsed.kind == "transaction":
         responses = await _transaction(context, parsed)
     else:
@@ -59,11 +60,11 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
     read cannot undo the commit, so it fails the whole request only if there are no writes."""
     read_entries = [each for each in parsed.entries if each.request and each.request.is_read]
     writes = [each for each in parsed.entries if each.request and not each.request.is_read]
-    await context.in_thread(lambda: _check_allowed(context, writes or read_entries))
     if not writes:
+        await context.in_thread(lambda: _check_allowed(context, read_entries))
         return await _read_all(context, read_entries)
     try:
-        done = await execute(context, writes)
+        done = await _write(context, writes)
     except FhirProblem:
         raise
     except Exception as error:
@@ -90,6 +91,14 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
     return [responses[each.index] for each in parsed.entries]
 
 
+async def _write(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
+    def allowed() -> EntryWrites:
+        _check_allowed(context, entries)
+        return EntryWrites(entries)
+
+    return await context.repository.transact(await context.in_thread(allowed))
+
+
 def _for_bundle(error: FhirProblem) -> FhirProblem:
     """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
     issues = (replace(each, expression=("Bundle",)) for each in error.issues)
@@ -104,17 +113,19 @@ def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
             _interaction(context, each)
         else:
             _check_type(each)
-            context.require(_LETTERS[request.method], request.type, each.request_expression("url"))
+            context.caller.require(
+                _LETTERS[request.method], request.type, each.request_expression("url")
+            )
 
 
 def _check_type(entry: Entry) -> None:
     assert entry.request is not None
     place = entry.request_expression("url")
-    reads.known_type(entry.request.type, place)
+    known_type(entry.request.type, place)
     request, interaction = entry.request, _INTERACTIONS[entry.request.method]
     if (request.type, request.method) == ("Binary", "PUT") and is_client_id(request.id or ""):
         interaction = "create"  # An import must be able to send an attachment again.
-    reads.check_interaction(request.type, interaction, place)
+    check_interaction(request.type, interaction, place)
 
 
 async def _batch(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
@@ -133,10 +144,9 @@ async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
         if entry.problem is not None:
             raise entry.problem  # noqa: TRY301 - handled below like any other error
         assert entry.request is not None, "a valid bundle entry must have a request"
-        _check_allowed(context, [entry])
         if entry.request.is_read:
             return await _read(context, entry)
-        (done,) = await execute(context, [entry])
+        (done,) = await _write(context, [entry])
         return _response(context, done)
     except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
         failure = errors.to_problem(error)
@@ -161,7 +171,7 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     assert request is not None, "a validated bundle entry must have a request"
     interaction, arguments = _interaction(context, entry)
     found = await interaction.work(context.for_entry(entry, arguments))
-    if isinstance(found, reads.FoundVersion):
+    if isinstance(found, FoundVersion):
         response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
         known, place = request.if_none_match, entry.request_expression("ifNoneMatch")
         if known is not None and version_in(known, place) == found.version:
@@ -184,8 +194,8 @@ def _interaction(
         if arguments is None:
             continue
         if interaction.permissions:
-            resource_type = interaction.resource_type or reads.known_type(arguments["type"], place)
-            context.require(interaction.permissions, resource_type, place)
+            resource_type = interaction.resource_type or known_type(arguments["type"], place)
+            context.caller.require(interaction.permissions, resource_type, place)
         return interaction, arguments
     raise problem(
         400,

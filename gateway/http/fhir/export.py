@@ -13,11 +13,13 @@ from aiohttp import web
 from client.fhir_json import Value, canonical
 from gateway.core.errors import NO_QUORUM, ReadError, Unavailable
 from gateway.fhir.identity import instant
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.supported import SUPPORTED
+from gateway.http.app_keys import EXPORTS
 from gateway.http.fhir.binaries import stream_response
-from gateway.http.fhir.context import RequestContext, Resource, http_date, resource_response
-from gateway.http.fhir.inputs import Inputs
+from gateway.http.fhir.context import RequestContext, http_date, resource_response
+from gateway.http.fhir.inputs import inputs_of
 from gateway.http.fhir.negotiation import PURPOSE_HEADER
 from gateway.records.permissions import PAGE, Requester
 from gateway.records.reading import Listed, Opened
@@ -40,21 +42,21 @@ _RETRY: Final = {"Retry-After": "1"}
 
 async def start(context: RequestContext) -> web.Response:
     """Handles `Patient/$export` and `Group/{id}/$export` by GET or POST."""
-    requester, chain = _requester(context), context.gateway.chain
+    requester, chain = _requester(context), context.store.chain
     group = context.call.arguments.get("id")
     if group is not None and group not in GROUPS:
         text, fix = "this Group cannot be exported", f"export Group/{' or Group/'.join(GROUPS)}"
         raise problem(404, "export.unknown_group", text, "http.id", fix=fix)
-    inputs = await Inputs.of(context, ("_outputFormat", "_since", "_type", "_typeFilter"))
+    inputs = await inputs_of(context, ("_outputFormat", "_since", "_type", "_typeFilter"))
     if inputs.values.get("_outputFormat", NDJSON) not in _FORMATS:
         text = f"only {NDJSON} is supported"
         raise problem(400, "export.format", text, "http._outputFormat", code="not-supported")
-    secret = context.gateway.vault.derive_for_ids(b"research")
+    secret = context.store.vault.derive_for_ids(b"research")
     job = Job(
         chain.random(16).hex(),
         requester,
         hmac.digest(secret, requester.principal, "sha256"),
-        context.base + context.request.raw_path.partition("/R4")[2],
+        context.caller.base + context.request.raw_path.partition("/R4")[2],
         GROUPS if group is None else (group,),
         _types(context, inputs.values.get("_type")),
         inputs.instant("_since"),
@@ -67,26 +69,26 @@ async def start(context: RequestContext) -> web.Response:
         job.notices.append(
             Issue("not-supported", "export.type_filter", text, place, fix, "warning")
         )
-    running = context.gateway.exports.job_of(requester.principal)
+    running = context.request.app[EXPORTS].job_of(requester.principal)
     if running is not None and not running.is_complete:
         text, fix = "this service's last export is still running", "wait for it, or DELETE it"
         issue = Issue("throttled", "export.running", text, ("http.request",), fix)
         raise FhirProblem(
             429, issue, headers={**_RETRY, "Content-Location": _url(context, running)}
         )
-    context.gateway.exports.start(job, run_job(context.gateway, job))
+    context.request.app[EXPORTS].start(job, run_job(context.store, job))
     return web.Response(status=202, headers={"Content-Location": _url(context, job)})
 
 
 def _types(context: RequestContext, named: str | None) -> frozenset[str]:
     if named is None:
-        return frozenset(each for each in SUPPORTED if context.may("r", each))
+        return frozenset(each for each in SUPPORTED if context.caller.may("r", each))
     types = frozenset(each.strip() for each in named.split(","))
     if not types <= SUPPORTED.keys():
         text, fix = "this gateway does not support one of the types", "see /fhir/R4/metadata"
         raise problem(400, "fhir.unknown_type", text, "http._type", code="not-supported", fix=fix)
     for each in sorted(types):
-        context.require("r", each, "http._type")
+        context.caller.require("r", each, "http._type")
     return types
 
 
@@ -111,7 +113,7 @@ async def status(context: RequestContext) -> web.Response:
 
 
 async def cancel(context: RequestContext) -> web.Response:
-    context.gateway.exports.end(_job(context).requester.principal)
+    context.request.app[EXPORTS].end(_job(context).requester.principal)
     return web.Response(status=202)
 
 
@@ -121,27 +123,27 @@ async def download(context: RequestContext) -> web.StreamResponse:
     if not job.is_complete or job.failure or (name != ERRORS and name not in job.files):
         raise _unknown()
     for each in {DELETED: sorted(job.types), ERRORS: []}.get(name, [name]):
-        context.require("r", each, "http.file")
+        context.caller.require("r", each, "http.file")
     files = _Files(context, job)
     chunks = files.errors() if name == ERRORS else files.resources(job.files[name])
     return await stream_response(context, {"Content-Type": NDJSON}, chunks)
 
 
 def _requester(context: RequestContext) -> Requester:
-    principal = context.requester.principal
-    purpose = context.gateway.exports.purposes.get(principal)
-    if purpose is None or not context.is_service:
+    principal = context.caller.requester.principal
+    purpose = context.request.app[EXPORTS].purposes.get(principal)
+    if purpose is None or not context.caller.is_service:
         text = "only the services that the operator has listed may export"
         fix = "ask the operator to list your service under [gateway.export]"
         raise problem(403, "export.not_listed", text, "http.authorization", fix=fix)
-    if PURPOSE_HEADER in context.headers and context.requester.purpose != purpose:
+    if PURPOSE_HEADER in context.request.headers and context.caller.requester.purpose != purpose:
         text, fix = f"this service may export only for {purpose}", f"omit {PURPOSE_HEADER}"
         raise problem(403, "export.purpose", text, f"http.{PURPOSE_HEADER.lower()}", fix=fix)
     return Requester(principal, purpose)
 
 
 def _job(context: RequestContext) -> Job:
-    job = context.gateway.exports.job_of(_requester(context).principal)
+    job = context.request.app[EXPORTS].job_of(_requester(context).principal)
     if job is None or job.id != context.call.arguments["id"]:
         raise _unknown()
     return job
@@ -153,12 +155,12 @@ def _unknown() -> FhirProblem:
 
 
 def _url(context: RequestContext, job: Job) -> str:
-    return f"{context.base}{JOBS}/{job.id}"
+    return f"{context.caller.base}{JOBS}/{job.id}"
 
 
 class _Files:
     def __init__(self, context: RequestContext, job: Job) -> None:
-        self._context, self._job, self._gateway = context, job, context.gateway
+        self._context, self._job, self._store = context, job, context.store
 
     async def _lines(self, file: File) -> Iterator[Listed]:
         owners = await self._context.in_thread(lambda: sorted(file.owners, key=self._job.rank))
@@ -171,9 +173,9 @@ class _Files:
         waiting: list[Listed] = []
         while waiting := [*waiting, *islice(lines, PAGE - len(waiting))]:
             _job(context)
-            if not await context.call.is_current():
+            if not await context.store.chain.is_current():
                 raise Unavailable(NO_QUORUM, "too few validators are connected to check consents")
-            count, outcomes = await self._gateway.reader.reopen(
+            count, outcomes = await self._store.reader.reopen(
                 job.requester, waiting, partial(is_included, job)
             )
             del waiting[:count]
@@ -183,7 +185,7 @@ class _Files:
     def _resource(self, line: Listed, opened: Opened | ReadError) -> Resource:
         if isinstance(opened, ReadError):
             raise opened
-        resource = to_response_resource(self._gateway, opened)
+        resource = to_response_resource(self._store, opened)
         if opened.entry.version == line.version:
             return self._linked(resource, line.record)
         url = f"{resource['resourceType']}/{resource['id']}"
@@ -215,7 +217,7 @@ class _Files:
                 )
 
     def _encode(self, resources: Iterable[tuple[Listed, Resource]]) -> bytes:
-        state, lines = decoded(self._context.gateway.chain.state), []
+        state, lines = decoded(self._context.store.chain.state), []
         for line, resource in resources:
             value = self._resolved(resource)
             if self._job.requester.purpose == RESEARCH:

@@ -1,4 +1,4 @@
-"""The capability statement and the `$validate` and `$docref` operations."""
+"""The capability statement and the read-only operations, such as `$everything`."""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -8,17 +8,18 @@ from aiohttp import web
 
 from client.fhir_json import Number, Value, canonical
 from gateway.fhir.capability import capability_statement
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import ISSUES_MAX, FhirProblem, Issue, outcome, problem
 from gateway.fhir.search.parameters import ID, LAST_UPDATED, TYPES, Parameter, parameters_of
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.supported import SUPPORTED, known_type
 from gateway.fhir.validation import validate as fault_of
-from gateway.http.fhir.context import RequestContext, Resource, base_of, compressed, raw_response
-from gateway.http.fhir.inputs import Inputs
+from gateway.http.fhir.context import RequestContext, as_resource, base_of, compressed, raw_response
+from gateway.http.fhir.inputs import inputs_of
 from gateway.http.fhir.negotiation import accepts_gzip, check_format
-from gateway.http.fhir.reads import known_type
-from gateway.http.fhir.searches import search
 from gateway.index.search.conditions import leads_to
+from gateway.repository import everything
 from gateway.repository.ledger_resources import LEDGER_TYPES
+from gateway.repository.summary.operation import summary
 from node.api.auth.apps import AUTHORIZE_PATH
 from node.api.server.calls import Call
 
@@ -83,7 +84,7 @@ async def validate(context: RequestContext) -> Resource:
     """Handles `POST Type/$validate`. Validation issues are a normal response, not an error."""
     resource_type = known_type(context.call.arguments["type"])
     mode = _mode(context)
-    sent = await context.resource(resource_type, "Parameters")
+    sent = await context.body(lambda body: as_resource(body, resource_type, "Parameters"))
     resource = sent
     if sent["resourceType"] == "Parameters" and resource_type != "Parameters":
         resource, mode = _from_parameters(sent, mode)
@@ -161,10 +162,23 @@ def _unsupported_profile() -> FhirProblem:
     )
 
 
+async def patient_everything(context: RequestContext) -> Resource:
+    """Handles `Patient/{id}/$everything`."""
+    inputs = await inputs_of(context, everything.PARAMETERS)
+    return await everything.everything(context.repository, context.call.arguments["id"], inputs)
+
+
+async def patient_summary(context: RequestContext) -> Resource:
+    """Handles `Patient/{id}/$summary` and `Patient/$summary?identifier=…`."""
+    fhir_id = context.call.arguments.get("id")
+    inputs = await inputs_of(context, ["profile"] if fhir_id else ["profile", "identifier"])
+    return await summary(context.repository, fhir_id, inputs.values)
+
+
 async def docref(context: RequestContext) -> Resource:
     """Handles `DocumentReference/$docref` (US Core 6.1), which finds a patient's documents by type
     and date. Without `start` and `end`, returns the most recent current document."""
-    inputs = await Inputs.of(context, ("patient", "start", "end", "type", "on-demand", "profile"))
+    inputs = await inputs_of(context, ("patient", "start", "end", "type", "on-demand", "profile"))
     values = inputs.values
     if "patient" not in values:
         text = "the patient parameter is required"
@@ -190,7 +204,7 @@ async def docref(context: RequestContext) -> Resource:
         if inputs.date(name) is not None
     ]
     if period:
-        return await search(context, ["DocumentReference"], pairs + period)
-    latest = await search(context, ["DocumentReference"], [*pairs, ("_count", "1")])
+        return await context.repository.search(["DocumentReference"], pairs + period)
+    latest = await context.repository.search(["DocumentReference"], [*pairs, ("_count", "1")])
     total = Number("0" if latest.get("total") == Number("0") else "1")
     return {**latest, "total": total, "link": inputs.links(None)}

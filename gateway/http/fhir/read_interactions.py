@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
+from gateway.fhir.names import Resource
 from gateway.http.fhir import operations, reads, searches
-from gateway.http.fhir.context import RequestContext, Resource
-from gateway.repository import everything, history
-from gateway.repository.summary.operation import summary
+from gateway.http.fhir.context import RequestContext
+from gateway.repository.resources import FoundVersion
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class ReadInteraction:
     path: str
     name: str
     summary: str
-    work: Callable[[RequestContext], Awaitable[Resource | reads.FoundVersion]]
+    work: Callable[[RequestContext], Awaitable[Resource | FoundVersion]]
     permissions: str = ""
     resource_type: str | None = None
     method: Literal["GET", "POST"] = "GET"
@@ -57,7 +57,7 @@ READ_INTERACTIONS: Final = (
             "/Patient/{id}/$everything",
             "readEverything",
             "Get all of a patient's records that the caller may see",
-            everything.everything,
+            operations.patient_everything,
             "rs",
             "Patient",
         )
@@ -67,7 +67,12 @@ READ_INTERACTIONS: Final = (
         for path, name in (("/Patient/{id}", "readSummary"), ("/Patient", "findSummary"))
         for each in _operation(
             ReadInteraction(
-                f"{path}/$summary", name, "Get a patient summary (IPS)", summary, "rs", "Patient"
+                f"{path}/$summary",
+                name,
+                "Get a patient summary (IPS)",
+                operations.patient_summary,
+                "rs",
+                "Patient",
             )
         )
     ),
@@ -93,13 +98,13 @@ READ_INTERACTIONS: Final = (
         )
     ),
     ReadInteraction(
-        "/_history", "readSystemHistory", "Get the history of all resources", history.type_history
+        "/_history", "readSystemHistory", "Get the history of all resources", searches.type_history
     ),
     ReadInteraction(
         "/{type}/_history",
         "readTypeHistory",
         "Get the history of a type",
-        history.type_history,
+        searches.type_history,
         "s",
     ),
     *_search(
@@ -119,7 +124,7 @@ READ_INTERACTIONS: Final = (
         "/{type}/{id}/_history",
         "readHistory",
         "Get the history of a resource, newest first",
-        history.instance_history,
+        searches.instance_history,
         "r",
     ),
     ReadInteraction(

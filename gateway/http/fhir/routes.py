@@ -6,9 +6,10 @@ from typing import Any, Final
 from aiohttp import web
 
 from client.wire import DISCOVERY_PATH
+from gateway.fhir.names import Resource
 from gateway.fhir.patches import JSON_PATCH
 from gateway.http.fhir import binaries, bundles, export, operations, reads, writes
-from gateway.http.fhir.context import BASE, RequestContext, Resource, as_handler
+from gateway.http.fhir.context import BASE, RequestContext, as_handler
 from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
 from node.api.auth.access import PUBLIC, Access, fhir

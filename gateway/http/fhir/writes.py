@@ -1,41 +1,30 @@
 """The create, update, patch and delete interactions (FHIR R4 §3.1.0.4 to §3.1.0.8)."""
 
-from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlencode
 
 from aiohttp import web
 
-from chain.errors import Rejected
 from client.fhir_json import Value
-from client.wire import IDEMPOTENCY_HEADER
-from gateway.fhir.bundles import Entry, Method, Request, SingleWrite, condition_in, location
+from gateway.fhir.bundles import Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.fhirpath_patch import malformed
 from gateway.fhir.meta import with_server_elements
+from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue, outcome, problem
 from gateway.fhir.patches import JSON_PATCH, MERGE_PATCH
-from gateway.fhir.supported import SUPPORTED, Interaction
+from gateway.fhir.supported import SUPPORTED, Interaction, check_interaction, known_type
 from gateway.fhir.validation import validate
 from gateway.http.fhir import reads
-from gateway.http.fhir.context import RequestContext, Resource, resource_response, version_headers
+from gateway.http.fhir.context import (
+    RequestContext,
+    as_resource,
+    resource_response,
+    version_headers,
+)
 from gateway.http.fhir.negotiation import JSON_TYPES, if_match
-from gateway.http.fhir.reads import (
-    check_interaction,
-    known_type,
-    opened_resource,
-    resolve_record,
-    type_and_id,
-)
-from gateway.repository.client_ids import resolve_references, resolve_urls
-from gateway.repository.patching import as_updates
-from gateway.repository.patient_entries import with_corrections
-from gateway.repository.search_results import ATTEMPTS_MAX
-from gateway.repository.transactions import (
-    LOST_RACE,
-    StepResult,
-    TransactionWriter,
-    depends_on_lookup,
-)
+from gateway.http.fhir.reads import type_and_id
+from gateway.repository.transactions import StepResult
+from gateway.repository.writes import EntryWrites
 
 PATCH_TYPES: Final = (JSON_PATCH, MERGE_PATCH, *JSON_TYPES)
 
@@ -49,41 +38,32 @@ async def create(context: RequestContext) -> web.Response:
         condition = urlencode(context.query) or None
     else:
         check_query(context)
-    resource = await context.resource(resource_type)
-    await check_valid(context, resource)
-    request = Request("POST", resource_type, if_none_exist=condition)
-    return await _commit(context, request, resource)
+    return await _commit_body(context, Request("POST", resource_type, if_none_exist=condition))
 
 
 async def update(context: RequestContext) -> web.Response:
     """Handles `PUT Type/id` and `PUT Type?condition`."""
-    request = _request(context, "PUT", "update")
-    resource = await context.resource(request.type)
-    if request.id is not None and resource.get("id") != request.id:
-        raise problem(
-            400,
-            "fhir.wrong_id",
-            "the id does not match the URL",
-            f"{request.type}.id",
-            code="value",
-        )
-    await check_valid(context, resource)
-    return await _commit(context, request, resource)
+    return await _commit_body(context, _request(context, "PUT", "update"))
 
 
 async def patch(context: RequestContext) -> web.Response:
     """Handles `PATCH Type/id` and `PATCH Type?condition`."""
     request = _request(context, "PATCH", "patch")
-    body = await context.body(PATCH_TYPES)
-    if context.request.content_type == JSON_PATCH and not isinstance(body, list):
-        raise malformed("expected an array of operations")
-    return await _commit(context, request, None, body)
+    is_json_patch = context.request.content_type == JSON_PATCH
+
+    def parsed(body: Value) -> EntryWrites:
+        if is_json_patch and not isinstance(body, list):
+            raise malformed("expected an array of operations")
+        return EntryWrites([SingleWrite(0, None, None, request, patch=body)])
+
+    return await _commit(context, await context.body(parsed, PATCH_TYPES))
 
 
 async def delete(context: RequestContext) -> web.Response:
     """Handles `DELETE Type/id` and `DELETE Type?condition` by marking the resource as entered in
     error. Earlier versions remain in the history and on the chain."""
-    return await _commit(context, _request(context, "DELETE", "delete"), None)
+    entry = SingleWrite(0, None, None, _request(context, "DELETE", "delete"))
+    return await _commit(context, EntryWrites([entry]))
 
 
 def _request(context: RequestContext, method: Method, interaction: Interaction) -> Request:
@@ -99,55 +79,34 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
     return Request(method, resource_type, query=urlencode(context.query), if_match=version)
 
 
-async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
-    """Commits bundle `entries` as one transaction, and returns their results. After a conflict with
-    a concurrent write, retries and applies any patch to the newer version. Raises `FhirProblem`,
-    `InvalidMessage` or `Rejected` for a bad request, and `Busy` or `NoQuorum` if it must be
-    resent."""
-    is_fenced = IDEMPOTENCY_HEADER in context.headers or depends_on_lookup(entries)
-
-    async def attempt() -> list[StepResult]:
-        token = await context.gateway.fence.token() if is_fenced else None
-        found = await context.in_thread(
-            lambda: resolve_urls(context, with_corrections(context, entries))
-        )
-        ready = await as_updates(context, found)
-        writer = await context.in_thread(
-            lambda: TransactionWriter(context, resolve_references(context, ready))
-        )
-        return await writer.execute(token)
-
-    for _ in range(ATTEMPTS_MAX - 1):
-        try:
-            return await attempt()
-        except Rejected as rejection:
-            if rejection.code not in LOST_RACE:
-                raise
-    return await attempt()
-
-
 def check_query(context: RequestContext) -> None:
     """Raises `FhirProblem` if the request has query parameters."""
     if context.query:
         raise reads.unknown_parameter()
 
 
-async def check_valid(context: RequestContext, resource: Resource) -> None:
-    """Raises `FhirProblem` (422) with all issues if `resource` is invalid."""
-    error = await context.in_thread(lambda: validate(resource))
-    if error is not None:
+def valid_resource(request: Request, body: Value) -> Resource:
+    """Returns the resource in the `body` of a create or update. Raises `FhirProblem` if it does not
+    match the URL (400) or is invalid (422). Blocking."""
+    resource = as_resource(body, request.type)
+    if request.id is not None and resource.get("id") != request.id:
+        text = "the id does not match the URL"
+        raise problem(400, "fhir.wrong_id", text, f"{request.type}.id", code="value")
+    if (error := validate(resource)) is not None:
         raise error
+    return resource
 
 
-async def _commit(
-    context: RequestContext, request: Request, resource: Resource | None, changes: Value = None
-) -> web.Response:
-    (result,) = await execute(context, [SingleWrite(0, None, resource, request, patch=changes)])
-    return await _answer(context, result)
+async def _commit_body(context: RequestContext, request: Request) -> web.Response:
+    def parsed(body: Value) -> EntryWrites:
+        return EntryWrites([SingleWrite(0, None, valid_resource(request, body), request)])
+
+    return await _commit(context, await context.body(parsed))
 
 
-async def _answer(context: RequestContext, result: StepResult) -> web.Response:
-    """Returns the response to a single write, in the form that the `Prefer` header requests."""
+async def _commit(context: RequestContext, writes: EntryWrites) -> web.Response:
+    """Commits a single write, and responds in the form that the `Prefer` header requests."""
+    (result,) = await context.repository.transact(writes)
     headers: dict[str, str] = {}
     if result.version is not None and result.updated_ms is not None:
         headers |= version_headers(result.version, result.updated_ms)
@@ -161,7 +120,7 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
         return await _existing(context, result)
     if result.fhir_id is not None and result.version is not None:
         place = location(result.step.type, result.fhir_id, result.version)
-        headers["Location"] = f"{context.base}/{place}"
+        headers["Location"] = f"{context.caller.base}/{place}"
     status = result.status if result.status == 201 else 200
     match context.prefer.returns:
         case "minimal":
@@ -191,17 +150,15 @@ async def _existing(context: RequestContext, result: StepResult) -> web.Response
     """Responds with 200 to a conditional create that found a match (FHIR R4 §3.1.0.8.1). The body
     has the existing resource only if the caller may read or search its type."""
     assert result.fhir_id is not None, "a matched resource must have an id"
-    may_see = any(context.may(each, result.step.type) for each in "rs")
+    may_see = any(context.caller.may(each, result.step.type) for each in "rs")
     if context.prefer.returns == "minimal" or not may_see:
-        url = f"{context.base}/{result.step.type}/{result.fhir_id}"
+        url = f"{context.caller.base}/{result.step.type}/{result.fhir_id}"
         return web.Response(status=200, headers={"Location": url})
-    record = await resolve_record(context, result.step.type, result.fhir_id)
-    (opened,) = await context.gateway.reader.open(context.requester, [record])
-    resource = await context.in_thread(lambda: opened_resource(context, result.step.type, opened))
-    version, updated_ms = opened.entry.version, opened.entry.timestamp_ms
+    found = await context.repository.read(result.step.type, result.fhir_id, None)
+    version, updated_ms = found.version, found.updated_ms
     place = location(result.step.type, result.fhir_id, version)
-    headers = {**version_headers(version, updated_ms), "Location": f"{context.base}/{place}"}
-    return resource_response(resource, 200, headers)
+    headers = {**version_headers(version, updated_ms), "Location": f"{context.caller.base}/{place}"}
+    return resource_response(found.resource, 200, headers)
 
 
 def _outcome(reason: str, text: str) -> Resource:

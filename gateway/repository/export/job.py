@@ -16,12 +16,12 @@ from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
-from gateway.gateway import Gateway
 from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.reading import Listed, Opened
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
 from gateway.repository.resources import resource_of
+from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.schema.consent import ACTIVE_CONSENTS
@@ -48,10 +48,10 @@ def is_included(job: Job, permissions: Permissions, owner: bytes) -> bool:
     return is_public or owner in job.registered or permissions.names_purpose(owner)
 
 
-async def run_job(gateway: Gateway, job: Job) -> None:
+async def run_job(store: ResourceStore, job: Job) -> None:
     """Selects the records for each file of an export job. On error, sets the job's `failure`."""
     try:
-        await _Run(gateway, job).run()
+        await _Run(store, job).run()
     except FhirProblem as failure:
         job.failure = failure
     except Exception as error:  # noqa: BLE001 - the client learns of it from the job's status
@@ -65,8 +65,8 @@ async def run_job(gateway: Gateway, job: Job) -> None:
 
 
 class _Run:
-    def __init__(self, gateway: Gateway, job: Job) -> None:
-        self._gateway, self._job, self._chain = gateway, job, gateway.chain
+    def __init__(self, store: ResourceStore, job: Job) -> None:
+        self._store, self._job, self._chain = store, job, store.chain
         self._since_ms = -1 if job.since_ms is None else job.since_ms
         self._waiting: list[bytes] = []
         """The patients who are still to be exported. The next one is at the end."""
@@ -84,7 +84,7 @@ class _Run:
         while "registered" in self._job.groups and not await self._is_indexed():
             self._job.progress = "waiting for the record index"
         await self._chain.in_thread(self._select)
-        total, reader = len(self._waiting), self._gateway.reader
+        total, reader = len(self._waiting), self._store.reader
         while self._waiting:
             await self._confirm_current()
             self._job.progress = f"{total - len(self._waiting)} of {total} patients"
@@ -104,7 +104,7 @@ class _Run:
 
     async def _is_indexed(self) -> bool:
         try:
-            await self._gateway.indexed()
+            await self._store.index_status.wait_until_current()
         except Busy:
             await asyncio.sleep(RETRY_S)
             return False
@@ -112,8 +112,8 @@ class _Run:
 
     def _select(self) -> None:
         job, patients = self._job, set[bytes]()
-        own = self._gateway.record_index.own_patients() if "registered" in job.groups else []
-        with self._gateway.reader.permissions_for(job.requester) as permissions:
+        own = self._store.record_index.own_patients() if "registered" in job.groups else []
+        with self._store.reader.permissions_for(job.requester) as permissions:
             state = permissions.state
             self._organizations = {owner for owner, _ in OWNER.scan(state)}
             for record in own:
@@ -122,7 +122,7 @@ class _Run:
                 if first is not None and first.timestamp_ms > self._since_ms:
                     self._new.add(owner_of(record))
             if "consenting" in job.groups:
-                grantees = (self._gateway.chain.owner, job.requester.principal)
+                grantees = (self._store.chain.owner, job.requester.principal)
                 keys = (key for key, _ in ACTIVE_CONSENTS.scan(state))
                 patients = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
             self._waiting = sorted(patients | job.registered, reverse=True)
@@ -175,7 +175,7 @@ class _Run:
         job = self._job
         await self._chain.in_thread(lambda: listed.sort(key=lambda it: job.rank(it.record)))
         while listed:
-            count, outcomes = await self._gateway.reader.reopen(
+            count, outcomes = await self._store.reader.reopen(
                 job.requester, listed, partial(is_included, job)
             )
             await self._chain.in_thread(partial(self._file_all, outcomes))
@@ -198,7 +198,7 @@ class _Run:
         if kind not in SUPPORTED or is_ledgers(resource) or (is_public and kind == "Patient"):
             raise Unreadable("fhir.not_a_resource")
         if not is_deleted:
-            is_own = opened.name.author == self._gateway.chain.owner
+            is_own = opened.name.author == self._store.chain.owner
             if kind == "Patient" and (is_own or owner not in job.patients):
                 job.patients[owner] = line.record
             if not (is_public or owner in self._new or opened.entry.timestamp_ms > self._since_ms):

@@ -8,25 +8,18 @@ from uuid import UUID
 
 from gateway.core.errors import Unavailable
 from gateway.fhir.identity import record_id, to_record
-from gateway.fhir.names import PRINCIPAL
+from gateway.fhir.names import PRINCIPAL, Resource
 from gateway.fhir.outcome import problem
 from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.query import decode_pairs
-from gateway.http.fhir.context import RequestContext, Resource
-from gateway.http.fhir.inputs import Inputs
 from gateway.records.reading import Opened
 from gateway.repository.client_ids import parse_search
+from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
-from gateway.repository.search_results import (
-    ATTEMPTS_MAX,
-    Scope,
-    find,
-    opened_for,
-    read_page,
-)
+from gateway.repository.search_results import ATTEMPTS_MAX, Scope, find, opened_for, read_page
 from gateway.repository.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
 from ledger import queries
 from ledger.identity.persons import survivor
@@ -41,9 +34,10 @@ SUPPORTING_MAX: Final = 1_000
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 
-async def summary(context: RequestContext) -> Resource:
-    """Handles `Patient/{id}/$summary` and `Patient/$summary?identifier=…` by GET or POST."""
-    owner = await _patient(context)
+async def summary(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> Resource:
+    """Returns the summary of the Patient `fhir_id`, or of the one whom the `identifier` among the
+    operation's parameters, `values`, names."""
+    owner = await _patient(context, fhir_id, values)
     for _ in range(ATTEMPTS_MAX):
         opened = await open_patient(context, owner, MATCHES_MAX)
         persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
@@ -69,12 +63,7 @@ async def summary(context: RequestContext) -> Resource:
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
-async def _patient(context: RequestContext) -> bytes:
-    """Returns the pseudonym of the patient whom the URL or the `identifier` parameter names."""
-    fhir_id = context.call.arguments.get("id")
-    values = (
-        await Inputs.of(context, ["profile"] if fhir_id else ["profile", "identifier"])
-    ).values
+async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> bytes:
     if values.get("profile", PROFILES[0]).partition("|")[0] not in PROFILES:
         text = "only the IPS profile is supported"
         raise problem(400, "fhir.profile", text, "http.profile", code="not-supported")
@@ -88,7 +77,7 @@ async def _patient(context: RequestContext) -> bytes:
         partial(parse_search, context, "Patient", [("identifier", number)])
     )
     found = (await find(context, query, None)).found
-    state = decoded(context.gateway.chain.state)
+    state = decoded(context.store.chain.state)
     owners = await context.in_thread(
         lambda: {survivor(state, owner_of(it)) for it in found.matches}
     )
@@ -100,7 +89,7 @@ async def _patient(context: RequestContext) -> bytes:
     return owners.pop()
 
 
-def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
+def _select(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
     """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
     Patient records, and a map from each summary section to (record ids, notices of omissions)."""
     named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
@@ -111,7 +100,7 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
             if not is_whole:
                 notes.append("the reader may see only part of this patient's record")
             for kind, _, criteria in (each.partition("?") for each in section.searches):
-                if not context.may("r", kind):
+                if not context.caller.may("r", kind):
                     notes.append(f"the reader's access token does not cover {kind} resources")
                     continue
                 query = parse_search(context, kind, [named, *decode_pairs(criteria)])
@@ -132,11 +121,11 @@ def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[byt
 
 
 def _referenced(
-    context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
+    context: Context, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
 ) -> list[bytes]:
     """Returns the IDs of the drugs, devices, staff and organizations that the summary's `entries`
     refer to, if they belong to an organization or to one of the patient's pseudonyms, `persons`."""
-    state = decoded(context.gateway.chain.state)
+    state = decoded(context.store.chain.state)
     found = (relative(it) for each in entries.values() for _, it in references(resource_of(each)))
     named = (to_record(each[1]) for each in found if each and each[0] in SHAREABLE_TYPES)
     return [
@@ -146,25 +135,26 @@ def _referenced(
     ]
 
 
-def _supporting(context: RequestContext, named: Sequence[bytes]) -> list[bytes]:
+def _supporting(context: Context, named: Sequence[bytes]) -> list[bytes]:
     """Returns those of the record IDs `named`, which the summary's resources refer to, that are
     drugs, devices, staff or organizations and that the requester may read."""
     with context.view() as view:
         return [
             each
             for each in named
-            if (kind := view.visible_type(each)) in SHAREABLE_TYPES and context.may("r", kind)
+            if (kind := view.visible_type(each)) in SHAREABLE_TYPES
+            and context.caller.may("r", kind)
         ]
 
 
 def _document(
-    context: RequestContext,
+    context: Context,
     persons: Sequence[bytes],
     patients: Sequence[Opened],
     entries: Mapping[bytes, Opened],
     selected: _Selection,
 ) -> Resource:
-    chain = context.gateway.chain
+    chain = context.store.chain
     state = decoded(chain.state)
     person = survivor(state, persons[0])
 

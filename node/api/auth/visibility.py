@@ -23,7 +23,7 @@ from node.api.auth.access import Scope
 from node.api.server.calls import Call
 from node.api.server.paging import read_state
 from node.api.server.problems import Problem, not_found
-from node.backend import Busy
+from node.backend import Busy, is_current
 from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
@@ -113,7 +113,7 @@ async def confirm_appointment(call: Call, patient: bytes) -> None:
     """
     caller = call.authenticated.principal
     own = await read_state(call, lambda state: same_person(decoded(state), caller))
-    if patient not in own and not await call.is_current():
+    if patient not in own and not await is_current(call.backend.confirm_current):
         cause = "this node cannot reach enough validators to confirm the proxy's appointment"
         raise Busy("quorum.out_of_reach", cause)
 

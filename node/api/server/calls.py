@@ -46,9 +46,6 @@ MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
-CONFIRM_TRIES_MAX: Final = 5
-"""How many times a request asks the validators to confirm that this node has every block, before it
-treats the node as behind. Each attempt waits up to one second."""
 
 
 class Slots:
@@ -244,14 +241,6 @@ class Call:
 
     def may(self, scope: Scope) -> bool:
         return self.caller is not None and self.caller.may(scope)
-
-    async def is_current(self) -> bool:
-        """Returns whether a quorum confirms that this node has every committed block, including any
-        that revokes a permission. Makes a few attempts of one second each."""
-        for _ in range(CONFIRM_TRIES_MAX):
-            if await self.backend.confirm_current():
-                return True
-        return False
 
     @property
     def wants_msgpack(self) -> bool:

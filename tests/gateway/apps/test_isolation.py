@@ -11,7 +11,7 @@ import pytest
 from gateway.fhir.identity import access_id, consent_id, provenance_id
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS
 from gateway.http.fhir.routes import FHIR_ROUTES
-from gateway.http.routes import extension_of
+from gateway.plugin import extension_of
 from ledger.access.patient_queries import accesses_of
 from node.api.server.app import ROUTES
 from tests.fuzz.probes import Probe, Secret, attempts, guesses, outline, resource

@@ -11,6 +11,7 @@ from typing import Any
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.message import Rejected, parse
+from gateway.hl7v2.unlogged import read_unlogged
 from gateway.records.reading import Opened
 from ledger.access.decision import is_restricted
 from ledger.identity.persons import survivor
@@ -68,7 +69,7 @@ class Ward:
     intake: Intake = field(init=False)
 
     def __post_init__(self) -> None:
-        self.intake = Intake(self.harness.a.gateway)
+        self.intake = self.harness.a.gateway.intake
 
     async def send(self, data: bytes, sender: Sender | None = None) -> str:
         """Returns the acknowledgment code, followed by the codes of the error or the warnings."""
@@ -95,7 +96,7 @@ class Ward:
             harness.hospitals, self.path, harness.solo, old.member, old.session, DEFAULTS
         )
         harness.a = await self.running.enter_async_context(again)
-        self.intake = Intake(harness.a.gateway)
+        self.intake = harness.a.gateway.intake
 
     def lose_hashes(self) -> None:
         with self.harness.a.gateway.database.writing() as rows:
@@ -137,7 +138,7 @@ class Ward:
                 "person": survivor(self.state, each.record[:16]),
                 "restricted": is_restricted(self.state, each.record),
             }
-            for each in await self.harness.a.gateway.record_index.open_own(wanted)
+            for each in await read_unlogged(self.harness.a.gateway.resources, wanted)
             if isinstance(each, Opened)
         ]
         return [each for each in resources if each["resourceType"] in kinds]

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from itertools import count
 from json import dumps
 from pathlib import Path
@@ -18,11 +19,11 @@ from client.builder import Provision
 from gateway.core import follower, index_status, retry
 from gateway.database import DatabaseProblem
 from gateway.hl7v2 import intake
-from gateway.hl7v2.intake import SENDER_TAG, Intake
+from gateway.hl7v2.intake import SENDER_TAG
 from gateway.hl7v2.message import parse
-from gateway.http.fhir.negotiation import Prefer
 from gateway.index import record_index_follower
 from gateway.patients import repairs
+from gateway.repository.caller import Caller
 from ledger import queries
 from ledger.access import decision, patient_queries
 from ledger.access.task_queries import identity_changes, identity_changes_open
@@ -336,7 +337,7 @@ async def test_old_message_that_registered_an_erased_patient_leaves_no_trace(
 ) -> None:
     admission = adt("A01", 1, pid(), "V1")
     with monkeypatch.context() as patch:  # Only a patient with keys can request an erasure.
-        patch.setattr(intake._Feed, "prefer", Prefer(None, lenient=False, demo_wallet=True))
+        patch.setattr(intake, "Caller", partial(Caller, wants_demo_wallets=True))
         await ward.accept(admission)
     await erase(ward, *await ward.people("Patient"))
     await ward.restart(lose_database=True)
@@ -394,7 +395,7 @@ async def test_messages_during_a_join_wait_and_then_follow_the_card(
     ward: Ward, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     card, harness = await with_keys(ward), ward.harness
-    ward.intake, allergy = Intake(harness.b.gateway), "AL1|1|DA|PEN^Penicillin"
+    ward.intake, allergy = harness.b.gateway.intake, "AL1|1|DA|PEN^Penicillin"
     await ward.accept(adt("A01", 1, pid(), "V1", allergy), oru(2, pid(), "O1", K="1"))
     (guest,) = {record[:16] for record in ward.versions()} - {card}
     await harness.grant(harness.wallet(card))

@@ -20,7 +20,7 @@ from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
-from gateway.http.routes import extension_of
+from gateway.plugin import extension_of
 from gateway.signin.oidc.provider import OidcSettings
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke

@@ -36,7 +36,7 @@ async def admitted(harness: Harness, number: str = "b", **more: Any) -> str:
     resource = {name: value for name, value in resource.items() if value is not None}
     reply = await harness.b.put(f"/Patient/p-{number}", resource, **NO_KEYS)
     assert reply.status == 201, reply.body
-    return ledger_id(harness.b.gateway, "Patient", f"p-{number}")
+    return ledger_id(harness.b.gateway.resources, "Patient", f"p-{number}")
 
 
 def result(name: str, subject: str = BY_NUMBER, **more: Any) -> Any:
@@ -46,7 +46,7 @@ def result(name: str, subject: str = BY_NUMBER, **more: Any) -> Any:
 async def written(site: Hospital, resource: Any) -> str:
     reply = await site.put(f"/Observation/{resource['id']}", resource)
     assert reply.status in {200, 201}, reply.body
-    return ledger_id(site.gateway, "Observation", resource["id"])
+    return ledger_id(site.gateway.resources, "Observation", resource["id"])
 
 
 async def results(site: Hospital, card: bytes) -> list[str]:
@@ -111,7 +111,7 @@ async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -
     await harness.finish(builder)
     assert (await harness.a.get(path)).document["total"] == 8
 
-    moved = ledger_id(harness.b.gateway, "Patient", "p-b")
+    moved = ledger_id(harness.b.gateway.resources, "Patient", "p-b")
     undo = {"patient": card.hex(), "other": guest[:32], "records": [moved]}
     assert (await repaired(harness, "separate", undo, harness.b)).status == 200
     assert (await written(harness.b, result("undone")))[:32] == guest[:32]
@@ -119,7 +119,10 @@ async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -
     assert (await written(harness.b, result("later")))[:32] == guest[:32]
     assert len(RECORD.page(harness.solo.store.state, b"", 99)) == before
     again = await harness.b.put("/Patient/p-b", patient("Liz", "b", id="p-b"))
-    assert (again.status, ledger_id(harness.b.gateway, "Patient", "p-b")[:32]) == (200, guest[:32])
+    assert (again.status, ledger_id(harness.b.gateway.resources, "Patient", "p-b")[:32]) == (
+        200,
+        guest[:32],
+    )
     assert not harness.b.gateway.failures.document()["count"]
 
 
@@ -129,7 +132,7 @@ async def test_repeated_put_does_not_undo_a_separation(harness: Harness) -> None
     move = {"patient": first[:32], "other": other[:32], "records": [misfiled]}
     assert (await repaired(harness, "separate", move, harness.b)).status == 200
     assert (await harness.b.put("/Observation/misfiled", result("misfiled"))).status == 422
-    assert ledger_id(harness.b.gateway, "Observation", "misfiled")[:32] == other[:32]
+    assert ledger_id(harness.b.gateway.resources, "Observation", "misfiled")[:32] == other[:32]
 
 
 async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_restart(

@@ -161,7 +161,7 @@ async def test_only_a_configured_feed_merges_at_once_and_only_without_keys(
     pair = {"patient": one, "into": other}
     refused = await repair(harness, "merge", pair, who="service")
     assert (refused.status, refused.document["code"]) == (422, "identity.not_proposer")
-    harness.a.gateway.identity_feeds = tuple(each.principal for each in harness.a.staff.values())
+    harness.a.gateway.identity_feeds.update(each.principal for each in harness.a.staff.values())
     assert (await repair(harness, "merge", pair)).document["status"] == "proposed"
     keyed = pseudonym(await harness.a.post("/Patient", person("Ames", "9")))
     with_keys = {"patient": one, "into": keyed}
@@ -196,7 +196,7 @@ async def test_only_a_configured_feed_merges_at_once_and_only_without_keys(
 
 async def test_no_fhir_write_merges_patients(harness: Harness) -> None:
     one, other = await twins(harness, headers=NO_KEYS)
-    harness.a.gateway.identity_feeds = (harness.a.staff["service"].principal,)
+    harness.a.gateway.identity_feeds.add(harness.a.staff["service"].principal)
     stored = (await harness.a.get(f"/Patient/{one}")).document
     link = [{"other": {"reference": f"Patient/{other}"}, "type": "replaced-by"}]
     numbers = [*stored["identifier"], *person("Ames", "8")["identifier"][1:]]
@@ -210,7 +210,7 @@ async def test_no_fhir_write_merges_patients(harness: Harness) -> None:
 
 async def test_feed_can_repeat_a_merge_but_cannot_undo_a_separation(harness: Harness) -> None:
     one, other = await twins(harness, headers=NO_KEYS)
-    harness.a.gateway.identity_feeds = (harness.a.staff["service"].principal,)
+    harness.a.gateway.identity_feeds.add(harness.a.staff["service"].principal)
     pair, reverse = {"patient": one, "into": other}, {"patient": other, "into": one}
     first, again = [await repair(harness, "merge", pair, who="service") for _ in range(2)]
     assert (again.status, again.document) == (200, first.document)

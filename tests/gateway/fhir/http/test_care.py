@@ -28,7 +28,7 @@ async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:
     requester = Requester(harness.a.staff["clinician"].principal, "TREAT")
     record = bytes.fromhex(made.document["id"])
     (opened,) = await gateway.reader.open(requester, [record])
-    document = document_reference(gateway, opened)
+    document = document_reference(gateway.resources, opened)
     assert document is not None
     case = new_case_id(pseudonym, bytes(16))
     await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, document))

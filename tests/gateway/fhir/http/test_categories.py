@@ -78,7 +78,9 @@ def prescription(subject: Any, drug: str, **more: Any) -> Any:
 
 
 def configure(harness: Harness, **settings: Any) -> None:
-    harness.a.gateway.category_rules = replace(harness.a.gateway.category_rules, **settings)
+    harness.a.gateway.resources.category_rules = replace(
+        harness.a.gateway.resources.category_rules, **settings
+    )
 
 
 @pytest.mark.guarantee("P38")

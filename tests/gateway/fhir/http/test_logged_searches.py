@@ -318,25 +318,25 @@ async def test_audit_events_show_a_person_only_the_types_that_they_have_read(
 
 
 def test_few_places_use_the_index_without_logging() -> None:
-    """New code must use `RequestContext.view`, which shows a person only what has been logged."""
+    """New code must use `Context.view`, which shows a person only what has been logged."""
     unlogged = re.compile(r"record_index\.(?:view|type_of|own_entries)\b|\blogged_only=")
-    root = Path(patient_searches.__file__).parents[2]
+    root = Path(patient_searches.__file__).parents[1]
     found = {
         str(path.relative_to(root)): count
         for path in root.rglob("*.py")
         if (count := len(unlogged.findall(path.read_text())))
     }
     assert found == {
-        "fhir/http/binaries.py": 1,  # Checks the type after the read is logged.
-        "fhir/http/context.py": 1,
+        "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
+        "repository/context.py": 1,
         # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.
-        "fhir/http/ledger_resources.py": 6,
-        "fhir/http/patient_searches.py": 1,  # Finds the patients to log.
-        "fhir/http/reads.py": 1,  # Finds the Patient of a pseudonym.
-        "fhir/http/search_results.py": 2,  # Looks up Patients.
-        "fhir/http/searches.py": 1,  # Finds included records, which are then read.
+        "repository/ledger_resources.py": 6,
+        "repository/patient_searches.py": 1,  # Finds the patients to log.
+        "repository/resolving.py": 1,  # Finds the Patient of a pseudonym.
+        "repository/search_results.py": 2,  # Looks up Patients.
+        "repository/searchsets.py": 1,  # Finds included records, which are then read.
         # Logs a wrong type or a record in use, and finds the Patient of a pseudonym.
-        "fhir/http/transactions.py": 3,
+        "repository/transactions.py": 3,
         "http/accesses.py": 2,  # Flags accesses for a privacy officer, without the data.
     }
 

@@ -1,0 +1,263 @@
+"""Tracks what one caller may search during a request, and what its results have left out."""
+
+import hmac
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from typing import Self, TypeVar
+
+from client.crypto.sealing import Random, seeded
+from client.fhir_json import canonical
+from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
+from gateway.fhir.bundles import Entry
+from gateway.fhir.outcome import Issue
+from gateway.index.record_index_view import View
+from gateway.records.permissions import Permissions, Requester
+from gateway.records.permitted_periods import GroupKey
+from gateway.records.reading import Opened
+from gateway.repository.caller import Caller
+from gateway.repository.errors import to_problem
+from gateway.repository.store import ResourceStore
+from ledger.access.decision import EMERGENCY_PURPOSE
+from ledger.access.task_queries import joined_from
+from ledger.identity.persons import join_of, same_person
+from ledger.schema.fields import RESEARCH
+from ledger.state import StateReader
+
+T = TypeVar("T")
+Versions = Sequence[tuple[bytes, int | None]]
+"""Pairs of a record ID and a version number, or None for the latest version."""
+
+
+class OmittedRecords:
+    """Collects the reasons why a search result may be incomplete, to report them as warnings.
+
+    It lists the records that could not be read, for example because they are corrupt or their
+    author's node is down. It also has these flags:
+
+    - `undecided`: some consents have not been evaluated yet.
+    - `unconfirmed`: the node may have missed the revocation of a consent.
+    - `unopened`: the patient may have records that this gateway has not indexed.
+    - `joined`: the search names a pseudonym whose records a join moves to another pseudonym.
+    - `unmoved`: the search names a join's destination, and some records have not arrived yet.
+    - `changed`: earlier pages of the result are out of date.
+    """
+
+    def __init__(self) -> None:
+        self.undecided = False
+        self.unconfirmed = False
+        self.unopened = False
+        self.joined = False
+        self.unmoved = False
+        self.changed = False
+        self._errors: dict[bytes, ReadError] = {}
+
+    def __contains__(self, record: bytes) -> bool:
+        return record in self._errors
+
+    def keep_opened(
+        self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]
+    ) -> dict[bytes, Opened]:
+        """Returns the decrypted records among `outcomes`, which are (record ID, read result) pairs.
+        Remembers the unavailable, corrupt or oversized ones, to warn about them."""
+        opened = {}
+        for record, outcome in outcomes:
+            self._errors.pop(record, None)
+            if isinstance(outcome, Opened):
+                opened[record] = outcome
+            elif isinstance(outcome, Unavailable | Unreadable | TooLarge):
+                self._errors[record] = outcome
+        return opened
+
+    def raise_if_unavailable(self) -> None:
+        """Raises `Unavailable` if an omitted record is only temporarily unavailable."""
+        for error in self._errors.values():
+            if isinstance(error, Unavailable):
+                raise error
+
+    def warnings(self) -> Iterator[Issue]:
+        """Yields one warning for each reason why records were omitted."""
+        if self.undecided:
+            text = (
+                "some patients' records were not searched because their consents are not "
+                "evaluated yet"
+            )
+            fix = "search again; if this persists, read by id and contact the operator"
+            yield _incomplete(text, fix, "http.request")
+        if self.unconfirmed:
+            text = "records that need a consent were not searched because there is no quorum"
+            fix = "search again later; if this persists, contact the operator"
+            yield _incomplete(text, fix, "http.request")
+        if self.unopened:
+            text = "no known patient has these details, or some records were not searched"
+            fix = "find the Patient first, then search by their id"
+            yield _incomplete(text, fix, "http.query")
+        if self.joined:
+            text = "this patient was joined to the id on their card, and records have moved there"
+            fix = "search by the id on the card, or by the patient's number once the move is done"
+            yield _incomplete(text, fix, "http.query")
+        if self.unmoved:
+            text = "an earlier id of this patient has records that have not moved to this one"
+            fix = "search again later; if this persists, ask the hospital that proposed the join"
+            yield _incomplete(text, fix, "http.query")
+        if self.changed:
+            text = "the results changed while they were read, so these pages may lack a resource"
+            fix = "start again from the first page"
+            yield _incomplete(text, fix, "http._page")
+        causes = Counter(to_problem(each).issues[0] for each in self._errors.values())
+        for cause, count in causes.items():
+            text = f"at least {count} record(s) omitted: {cause.text}"
+            yield Issue(
+                "incomplete", "search.incomplete", text, ("http.request",), cause.fix, "warning"
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """One caller's access to `store`. It is the part of a `Repository` that its steps work with."""
+
+    store: ResourceStore
+    caller: Caller
+    read_unlogged: Callable[[Versions], Awaitable[Sequence[Opened | ReadError]]] | None = None
+    """The capability to compare a write with stored records without logging an access. It is only
+    for a protocol whose responses cannot reveal their content."""
+    token: bytes | None = None
+    """During a write that depends on a lookup, the fencing token from before that lookup."""
+    logged_groups: frozenset[GroupKey] | None = None
+    omitted: OmittedRecords = field(default_factory=OmittedRecords)
+    is_urgent: bool = False
+    """True if this request's searches decide a conditional write. They get their own queue, so that
+    they do not wait behind the caller's ordinary searches."""
+
+    @property
+    def requester(self) -> Requester:
+        return self.caller.requester
+
+    @property
+    def searchable(self) -> frozenset[GroupKey] | None:
+        """The records that may be searched, grouped by patient, category and author. A person may
+        search none until an access is logged. For a service, None means all that it may read."""
+        return self.logged_groups if self.caller.is_service else self.logged_groups or frozenset()
+
+    async def read_stored(self, versions: Versions) -> Sequence[Opened | ReadError]:
+        """Decrypts the stored `versions` that a write depends on. Without `read_unlogged`, this is
+        authorized and logged like any other read."""
+        if self.read_unlogged is not None:
+            return await self.read_unlogged(versions)
+        return await self.store.reader.versions(self.requester, versions)
+
+    def fresh(self) -> Self:
+        """Returns a copy of this context that has not yet noted any unreadable records (`omitted`),
+        so that one batch entry's warnings do not appear in another's."""
+        return replace(self, omitted=OmittedRecords())
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        return await self.store.chain.in_thread(work)
+
+    async def in_search_thread(self, work: Callable[[], T]) -> T:
+        """Runs a search in a worker thread. Each caller may use only a few threads at a time."""
+        executor, caller = self.store.search_executor, self.requester.principal
+        if self.is_urgent:
+            return await executor.run(b"conditions " + caller, work, share=1)
+        return await executor.run(caller, work)
+
+    async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
+        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If a
+        join moves their records away, or has yet to bring some in, the response gets a warning.
+        Call this before fetching the records, or a join that finishes in between would go
+        unnoticed."""
+        if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
+            return tuple(patients)  # Even a warning would reveal something about another patient.
+
+        def fetch() -> tuple[bytes, ...]:
+            inventory = self.store.record_index.inventory
+            with self.store.chain.snapshot() as state:
+                ids = tuple(dict.fromkeys(one for it in patients for one in same_person(state, it)))
+                self.omitted.joined |= any(join_of(state, it) for it in ids)
+                earlier = {one for it in ids for one in joined_from(state, it)}
+                self.omitted.unmoved |= any(inventory.has_records(state, it) for it in earlier)
+            return ids
+
+        return await self.in_thread(fetch) if patients else ()
+
+    async def logged(self, patients: Collection[bytes]) -> Self:
+        """Logs an access to the records of `patients`, and returns a context that can search them.
+        Records whose access cannot be logged stay hidden and cause a warning in the response."""
+        if not patients:
+            return self
+        ids = await self.pseudonyms(patients)
+        groups, failed = await self.store.reader.log_search(
+            self.requester, sorted(ids), self.store.record_index.inventory.covering
+        )
+        self.omitted.keep_opened(failed.items())
+        return (
+            self if self.searchable is None and not failed else replace(self, logged_groups=groups)
+        )
+
+    async def confirm_consents(self) -> None:
+        """Checks that this node is up to date, before a search that logs no access. Logging one
+        would make the ledger check the current consents. Without that check, a node that is behind
+        could miss a revocation, so the search then omits all records that need a consent."""
+        # Break-glass access must work without a quorum.
+        if self.requester.purpose != EMERGENCY_PURPOSE and not self.omitted.unconfirmed:
+            self.omitted.unconfirmed = not await self.store.chain.is_current()
+
+    def missing(self, owner: bytes) -> tuple[bytes, ...]:
+        """Returns the IDs of the records of `owner` that the caller may read and whose current
+        version is not indexed. Raises `Unknown` if `owner` does not exist, `Erased` if they were
+        erased, and `Denied` if the caller may read none of their records. Blocking."""
+        with self.store.reader.permissions_for(self.requester) as permissions:
+            return self.store.record_index.inventory.missing(permissions, owner)
+
+    @contextmanager
+    def view(self, *, logged_only: bool = True) -> Iterator[View]:
+        """Opens the part of the record index that the caller may search. With `logged_only`, it is
+        limited to `searchable`, the records for which this request has logged an access, unless
+        that is None (only for a service). If the index does not reflect all consents yet, the
+        response will include a warning. Blocking."""
+        only = self.searchable if logged_only else None
+        with self.store.record_index.view(self.requester, only) as view:
+            self.omitted.undecided |= view.row_filter.incomplete
+            # Research and apps need a consent even for this organization's own records.
+            needs_consent = self.requester.purpose == RESEARCH or self.requester.is_app
+            own = b"" if needs_consent else self.store.chain.owner
+            yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
+
+    def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
+        """Returns the random number generator for the ids of what the bundle `entry` creates for
+        the patient or organization `owner`. With an idempotency key, a retried request gets the
+        same ids, so the ledger rejects the duplicates."""
+        key = self.caller.idempotency_key
+        if key is None:
+            return self.store.chain.random
+        parts = (self.requester.principal.hex(), key, owner.hex())
+        named = ascii(parts).encode() + canonical(
+            entry.identity or [str(entry.index), entry.resource]
+        )
+        return seeded(hmac.digest(self.store.vault.derive_for_ids(b"repeats"), named, "sha256"))
+
+    def may_read(self, record: bytes) -> bool:
+        """Returns whether the caller is permitted to read the existing `record`. Blocking."""
+        with self.store.reader.permissions_for(self.requester) as permissions:
+            if permissions.hides(record):
+                return False
+            decision = permissions.decision(record)
+        return decision is None or decision.permit
+
+    def permissions(self, state: StateReader) -> Permissions:
+        chain = self.store.chain
+        return Permissions(state, self.requester, chain.member, chain.next_block_ms())
+
+    def warnings(self) -> Iterator[Issue]:
+        """Yields warnings that a list of results may be incomplete. Break-glass access always gets
+        one, because warning only when records are hidden would reveal that they exist."""
+        if self.requester.purpose == EMERGENCY_PURPOSE:
+            text = "only part of the record was searched, so there may be more than these results"
+            fix = "ask the patient, a relative or the patient's hospital"
+            yield Issue("incomplete", "search.emergency", text, ("http.request",), fix, "warning")
+        yield from self.omitted.warnings()
+
+
+def _incomplete(text: str, fix: str, place: str) -> Issue:
+    return Issue("incomplete", "search.incomplete", text, (place,), fix, "warning")

@@ -1,0 +1,126 @@
+"""Reads, searches and writes FHIR resources for one caller. Start here to follow a request."""
+
+from asyncio import CancelledError
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from gateway.database import DatabaseProblem
+from gateway.fhir.bundles import Request, SingleWrite
+from gateway.fhir.identity import is_ledger_id
+from gateway.fhir.names import Resource
+from gateway.records.reading import Opened
+from gateway.records.writing import Destination
+from gateway.repository import history, ledger_resources, searchsets
+from gateway.repository.client_ids import resolve_references
+from gateway.repository.context import Context
+from gateway.repository.errors import unknown
+from gateway.repository.inputs import Inputs
+from gateway.repository.patient_searches import log_search
+from gateway.repository.resolving import opened_resource, resolve_record
+from gateway.repository.resources import FoundVersion
+from gateway.repository.search_results import ATTEMPTS_MAX, find, index_batch
+from gateway.repository.transactions import StepResult, Transaction
+from gateway.repository.writes import Writes
+from node.backend import Busy
+
+
+class Repository(Context):
+    """The resources that one caller may use. Create one for each request or message."""
+
+    async def read(self, resource_type: str, fhir_id: str, version: int | None) -> FoundVersion:
+        """Returns a `version` of a resource, or the current one for None. Raises `FhirProblem` or
+        `ReadError` if it is unknown, erased, unavailable or denied to the caller."""
+        if is_ledger_id(resource_type, fhir_id):
+            built = await ledger_resources.read(self, resource_type, fhir_id)
+            if version not in {None, built.version}:
+                raise unknown("http.version")
+            return built
+        record = await resolve_record(self, resource_type, fhir_id)
+
+        def parsed(opened: Opened) -> FoundVersion:
+            resource = opened_resource(self, resource_type, opened)
+            if version is None:
+                with suppress(DatabaseProblem):  # The next search for this patient will index it.
+                    index_batch(self, [opened])
+            return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
+
+        return await self.store.reader.open_with(self.requester, record, version, parsed)
+
+    async def search(self, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Resource:
+        """Runs the search in `pairs` of (parameter, value), and returns one page as a Bundle."""
+        now_ms = self.store.chain.clock.wall_ms()
+        query = await self.in_search_thread(partial(searchsets.checked_query, self, types, pairs))
+        position = searchsets.position_of(self, query, now_ms)
+        if query.type in ledger_resources.LEDGER_TYPES:
+            return await searchsets.of_ledger(self, query, position, now_ms)
+        page = await find(self, query, position)
+        log_search(self, query, page.found.at_least)
+        provenance = await ledger_resources.provenance_of(self, query, page)
+        return await self.in_thread(
+            partial(searchsets.of_records, self, query, now_ms, page, provenance)
+        )
+
+    async def history(self, types: Sequence[str], fhir_id: str | None, inputs: Inputs) -> Resource:
+        """Returns a Bundle with the versions of the resource `fhir_id`, whose type is the only one
+        in `types`. Without an id, it has those of all resources of `types`."""
+        if fhir_id is None:
+            return await history.of_types(self, types, inputs)
+        return await history.of_resource(self, types[0], fhir_id, inputs)
+
+    async def transact(self, writes: Writes) -> list[StepResult]:
+        """Commits `writes` as one ledger transaction, and returns the result of each entry. Starts
+        over if a concurrent write wins a race.
+
+        Raises `FhirProblem`, `InvalidMessage`, `ReadError` or `Rejected` if nothing was written,
+        and `Busy` or `NoQuorum` if the writes must be sent again.
+        """
+        for _ in range(ATTEMPTS_MAX - 1):
+            try:
+                return await self._attempt(writes)
+            except Exception as error:
+                if not await writes.lost_race(error):
+                    raise
+        return await self._attempt(writes)
+
+    async def _attempt(self, writes: Writes) -> list[StepResult]:
+        store = self.store
+        is_fenced = writes.depends_on_lookup or self.caller.idempotency_key is not None
+        token = await store.fence.token() if is_fenced else None
+
+        # 1. Parse. This may look records up, so the token had to be read first.
+        transaction = await writes.parse(replace(self, token=token))
+
+        # 2. Lock. The previous holder of a lock may have failed to index its write.
+        async with transaction.locked():
+            if is_fenced:
+                await store.index_status.wait_until_resumed()
+
+            # 3. Plan, checking versions, references and permissions on one snapshot.
+            await transaction.plan()
+            if transaction.is_empty:
+                return transaction.results()
+
+            async with store.record_index.being_written([it.record for it in transaction.changes]):
+                try:
+                    # 4. Commit.
+                    height = await transaction.commit()
+
+                    # 5. Index, so that the next holder of the locks finds the records.
+                    await self.in_thread(partial(transaction.index, height))
+                except (Busy, CancelledError):  # Either can be raised after the commit.
+                    store.index_status.note_missed_write()
+                    raise
+        return transaction.results()
+
+    async def plan_upload(self, binary: Resource) -> tuple[Resource, Destination]:
+        """Returns a new Binary with ledger ids in its references, and where to store it. Writes
+        nothing. Raises `FhirProblem` if the write would be rejected."""
+        entry = SingleWrite(0, None, binary, Request("POST", "Binary"))
+        entries = await self.in_thread(partial(resolve_references, self, [entry]))
+        transaction = Transaction(self, entries)
+        await transaction.plan()
+        (change,) = transaction.changes
+        assert change.destination is not None, "a created resource must have a destination"
+        return entries[0].resource or binary, change.destination

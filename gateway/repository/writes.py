@@ -1,0 +1,67 @@
+"""What a caller passes to `Repository.transact`."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from chain.errors import Rejected
+from gateway.core.fence import FENCED
+from gateway.fhir.bundles import Entry
+from gateway.fhir.planning import lookups
+from gateway.repository import client_ids
+from gateway.repository.client_ids import VERSION_CONFLICT, resolve_references, resolve_urls
+from gateway.repository.context import Context
+from gateway.repository.patching import as_updates
+from gateway.repository.patient_entries import with_corrections
+from gateway.repository.transactions import Transaction
+
+LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists", FENCED})
+"""The ledger's error codes for a write that lost a race. The winning write may be an earlier
+request with the same idempotency key."""
+
+
+class Writes(Protocol):
+    """Writes that can be worked out again if a concurrent write changes what they were based on."""
+
+    depends_on_lookup: bool
+    """Whether stored data decides which records are written, so that the writes need the fence."""
+
+    async def parse(self, context: Context) -> Transaction:
+        """Returns the transaction for one attempt, given what is stored now."""
+
+    async def lost_race(self, error: Exception) -> bool:
+        """Returns whether a concurrent write has caused the `error` of the last attempt."""
+
+
+class EntryWrites:
+    """The writes that validated FHIR bundle entries ask for. Creating an instance is blocking."""
+
+    def __init__(self, entries: Sequence[Entry]) -> None:
+        self._entries = entries
+        self.depends_on_lookup = _depends_on_lookup(entries)
+
+    async def parse(self, context: Context) -> Transaction:
+        """Replaces client-assigned ids with ledger ids, and applies patches."""
+
+        def targeted() -> Sequence[Entry]:
+            return resolve_urls(context, with_corrections(context, self._entries))
+
+        def transaction(entries: Sequence[Entry]) -> Transaction:
+            return Transaction(context, resolve_references(context, entries))
+
+        if any(each.request and each.request.method == "PATCH" for each in self._entries):
+            updates = await as_updates(context, await context.in_thread(targeted))
+            return await context.in_thread(partial(transaction, updates))
+        return await context.in_thread(lambda: transaction(targeted()))
+
+    async def lost_race(self, error: Exception) -> bool:
+        return isinstance(error, Rejected) and error.code in LOST_RACE
+
+
+def _depends_on_lookup(entries: Sequence[Entry]) -> bool:
+    """Returns whether a search, a client-assigned id or a patient number decides which records the
+    bundle `entries` write. Blocking."""
+    requests = (each.request for each in entries if each.request)
+    return bool(lookups(entries)) or any(
+        each.type == "Patient" or client_ids.is_client_id(each.id or "") for each in requests
+    )
