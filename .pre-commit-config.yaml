@@ -1,4 +1,4 @@
-# Optional. After `scripts/test quick` has created .venv, run `pre-commit install`.
+# Optional. After `scripts/test` has created .venv, run `pre-commit install`.
 repos:
   - repo: local
     hooks:

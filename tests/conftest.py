@@ -30,8 +30,34 @@ from tests.support.randomness import reseed, rng
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
 configure_hypothesis()
 
-TIERS: Final = {"quick": ("slow", "long"), "usual": ("long",), "all": ()}
+TIERS: Final = {"quick": ("slow", "long"), "full": ("long",), "all": ()}
 """The markers that each tier excludes."""
+QUICK_PATHS: Final = (
+    "chain",
+    "client",
+    "consensus",
+    "ledger",
+    "limits",
+    "storage",
+    "gateway/apps",
+    "gateway/epcis/http/test_recall_patients.py",
+    "gateway/epcis/http/test_visibility.py",
+    "gateway/fhir/bundles/test_repeated_writes.py",
+    "gateway/fhir/bundles/test_transactions.py",
+    "gateway/fhir/http/test_reads.py",
+    "gateway/fhir/http/test_searching.py",
+    "gateway/fhir/http/test_sharing.py",
+    "gateway/fhir/http/test_writes.py",
+    "gateway/hl7v2/test_intake.py",
+    "gateway/keys",
+    "gateway/records",
+    "network/faults/test_crashes_and_partitions.py",
+    "network/guides/test_tutorial.py",
+    "test_documents.py",
+)
+"""What the quick tier collects. It should take about two minutes of CPU time."""
+EXTERNAL_FIXTURES: Final = frozenset({"fhir", "epcis", "hl7v2", "native"})
+"""Fixtures that need files which a clone lacks. A test that uses one is `long`."""
 SHARED_NETWORKS: Final = ("tests/network/", "tests/web/")
 """Folders whose tests share running nodes, and therefore run in one worker each."""
 OWN_NETWORKS: Final = ("tests/network/guides/", "tests/network/test_wheel.py")
@@ -49,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # could not be interrupted.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    _choose_tests(config)
     config.pluginmanager.register(CpuReport())
     if _has_memory_disk():
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
@@ -69,6 +96,18 @@ def pytest_configure(config: pytest.Config) -> None:
         setattr(bindings, name, lru_cache(maxsize=4_096)(getattr(bindings, name)))
 
 
+def _choose_tests(config: pytest.Config) -> None:
+    """Limits the quick tier to its paths, unless the user has chosen the tests."""
+    option = config.option
+    if option.tier != "quick":
+        return
+    has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
+    if has_paths or option.keyword or option.markexpr or config.getoption("lf", default=False):
+        option.tier = "full"
+    else:
+        config.args = [str(config.rootpath / "tests" / path) for path in QUICK_PATHS]
+
+
 def _has_memory_disk() -> bool:
     """Returns whether temporary files fit in memory. Some tests run programs from them."""
     if not os.access(MEMORY_DISK, os.W_OK):
@@ -81,7 +120,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--tier",
         choices=TIERS,
-        default="usual",
+        default="full",
         help="select tests by their `slow` and `long` markers (see scripts/test)",
     )
     parser.addoption(
@@ -124,6 +163,12 @@ def fhir() -> Path:
 def epcis() -> Path:
     """The folder of real EPCIS documents."""
     return samples.require(samples.EPCIS)
+
+
+@pytest.fixture(scope="session")
+def hl7v2() -> Path:
+    """The folder of real HL7 v2 messages."""
+    return samples.require(samples.HL7V2)
 
 
 @pytest.fixture(scope="module", params=ENGINES)
@@ -175,6 +220,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if isinstance(item, pytest.Function) and issubclass(item.cls or object, unittest.TestCase):
             item.add_marker("slow")  # Each Hypothesis state machine runs for seconds.
+        if EXTERNAL_FIXTURES.intersection(getattr(item, "fixturenames", ())):
+            item.add_marker("long")
     markers = TIERS[config.getoption("--tier")]
     excluded = {item for item in items if any(map(item.get_closest_marker, markers))}
     if excluded:
@@ -244,6 +291,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if count := sum(samples.MISSING in str(report.longrepr) for report in reports):
         terminalreporter.line(
             f"{count} test(s) skipped because there is no test data in {samples.DATA}. "
-            f"Set {samples.PATH_VARIABLE} to a folder that contains fhir/ and epcis/.",
+            'See "Third-party test data" in docs/contributing.md.',
             yellow=True,
         )

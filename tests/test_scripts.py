@@ -1,4 +1,4 @@
-"""The exit codes of `scripts/test`."""
+"""The tiers, verdicts and exit codes of `scripts/test`."""
 
 import os
 import shutil
@@ -35,7 +35,7 @@ def start(path: Path, tools: dict[str, str], *arguments: str) -> subprocess.Pope
     )
 
 
-@pytest.mark.parametrize("tier", [(), ("quick",), ("all",)], ids=str)
+@pytest.mark.parametrize("tier", [("full",), ("all",)], ids=str)
 @pytest.mark.parametrize(
     ("tools", "code"),
     [
@@ -52,6 +52,27 @@ def test_any_failure_fails_the_run_and_every_tool_still_runs(
     output, _ = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == code, output
     assert all(f"{tool} ran" in output for tool in ("pytest", *CHECKS)), output
+    assert output.splitlines()[-1].startswith("FAILED: " if code else "PASSED: ")
+
+
+@pytest.mark.parametrize(
+    ("failing", "verdict"),
+    [
+        ((), "PASSED: the tests and the static checks passed."),
+        (("ruff",), "FAILED: the tests passed, but a static check failed."),
+        (("lint-imports",), "FAILED: the tests passed, but a static check failed."),
+        (("pytest",), "FAILED: the static checks passed, but the tests did not."),
+        (("pytest", "ruff"), "FAILED: the tests and a static check failed."),
+    ],
+)
+def test_the_default_runs_the_quick_tier_without_mypy_and_ends_with_its_verdict(
+    tmp_path: Path, failing: tuple[str, ...], verdict: str
+) -> None:
+    process = start(tmp_path, dict.fromkeys(failing, "exit 1"))
+    output, _ = process.communicate(timeout=TIMEOUT_S)
+    assert (process.returncode, output.splitlines()[-1]) == (1 if failing else 0, verdict)
+    assert "--tier quick" in output
+    assert [tool for tool in ("pytest", *CHECKS) if f"{tool} ran" not in output] == ["mypy"]
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
@@ -59,7 +80,7 @@ def test_a_signal_stops_both_tests_and_checks(
     tmp_path: Path, number: signal.Signals, code: int
 ) -> None:
     tools = {tool: f"echo $$ >{tool}; exec sleep 600" for tool in ("pytest", "mypy")}
-    process, pids = start(tmp_path, tools), [tmp_path / tool for tool in tools]
+    process, pids = start(tmp_path, tools, "full"), [tmp_path / tool for tool in tools]
     until(lambda: all(each.exists() and each.read_text() for each in pids))
     os.killpg(process.pid, number)
     process.communicate(timeout=TIMEOUT_S)
@@ -67,20 +88,34 @@ def test_a_signal_stops_both_tests_and_checks(
     until(lambda: not any(Path(f"/proc/{each.read_text().strip()}").exists() for each in pids))
 
 
+def collect(*arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-p", "no:cacheprovider"]
+    return subprocess.run(
+        [*command, *arguments], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+
+
+@pytest.mark.long
+def test_the_quick_tier_finds_its_tests() -> None:
+    """Nothing else in continuous integration would notice that one of its files was renamed."""
+    done = collect("--tier", "quick")
+    assert done.returncode == pytest.ExitCode.OK, done.stdout + done.stderr
+    assert "tests/network/guides/test_tutorial.py::" in done.stdout
+    assert "tests/simulator/" not in done.stdout
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("tier", "tests", "runs"),
     [
-        ("quick", "tests/fuzz/test_principals.py", False),
-        ("usual", "tests/fuzz/test_principals.py", True),
-        ("usual", "tests/network/test_wheel.py", False),
+        ("quick", "tests/fuzz/test_principals.py", True),
+        ("full", "tests/fuzz/test_principals.py", True),
+        ("full", "tests/network/test_wheel.py", False),
+        ("full", "tests/gateway/fhir/http/test_us_core.py", False),  # It needs third-party files.
         ("all", "tests/network/test_wheel.py", True),
     ],
 )
 def test_selecting_no_test_of_the_tier_is_a_failure(tier: str, tests: str, runs: bool) -> None:
-    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-p", "no:cacheprovider"]
-    done = subprocess.run(
-        [*command, "--tier", tier, tests], cwd=ROOT, capture_output=True, text=True, check=False
-    )
+    done = collect("--tier", tier, tests)
     nothing = pytest.ExitCode.NO_TESTS_COLLECTED
     assert done.returncode == (pytest.ExitCode.OK if runs else nothing), done.stdout

@@ -1,8 +1,7 @@
-"""Hospital A puts a real bundle; the patient can read it at hospital B, and nobody else can."""
+"""Hospital A puts a bundle; the patient can read it at hospital B, and nobody else can."""
 
 import json
 from collections.abc import AsyncIterator
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -17,6 +16,7 @@ from client.wallets.wallet import Wallet
 from ledger.schema.record import RECORD
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 from tests.client.stored import Stored, store
+from tests.support.patients import sample_patient
 from tests.support.waiting import TIMEOUT_S
 
 QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
@@ -55,11 +55,11 @@ def without_keys(wallet: Wallet) -> Wallet:
     return msgspec.structs.replace(wallet, category_keys=())
 
 
-async def test_only_the_patient_can_decrypt_real_bundles_byte_for_byte(
-    fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
+async def test_only_the_patient_can_decrypt_bundles_byte_for_byte(
+    api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
-    for name in ("Buster_Hoeger.json", "Clemente_Kreiger.json", "Liz_Conn.json"):
-        raw = (fhir / name).read_bytes()
+    for number in range(3):
+        raw = json.dumps(sample_patient(number)).encode()
         submitted = put(raw, consortium.wallets["hospital-a"], consortium, ledger, rng)
         patient = submitted.patient_wallet
         assert patient is not None
@@ -75,9 +75,9 @@ async def test_only_the_patient_can_decrypt_real_bundles_byte_for_byte(
 
 
 async def test_all_members_can_decrypt_an_organizations_own_records(
-    fhir: Path, api: Client, consortium: Consortium, ledger: Ledger, rng: Random
+    api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
-    raw = (fhir / "practitionerInformation.json").read_bytes()
+    raw = json.dumps({"resourceType": "Practitioner", "name": [{"family": "Okafor"}]}).encode()
     submitted = put(raw, consortium.wallets["hospital-a"], consortium, ledger, rng)
     last = submitted.records[-1]
     for wallet in consortium.wallets.values():

@@ -52,7 +52,7 @@ class Server:
         self.start()
 
     def start(self) -> None:
-        import psycopg  # noqa: PLC0415 - takes a while, and the usual tier does without it
+        import psycopg  # noqa: PLC0415 - takes a while, and only long tests need it
 
         settings = ["--listen_addresses=", "--fsync=off", "--autovacuum=off", "-B", "32MB"]
         settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300"]

@@ -1,8 +1,8 @@
-"""Real FHIR bundles and EPCIS documents, which are not part of the repository.
+"""Third-party FHIR, EPCIS and HL7 v2 files. docs/contributing.md lists their sources.
 
 They are read from `MEDLOCK_TEST_DATA`, by default `../shared/data`. A test that needs them uses the
-`fhir` or `epcis` fixture. If they are missing, the test is skipped, or fails if
-`MEDLOCK_REQUIRE_TEST_DATA` is set and not empty.
+`fhir`, `epcis` or `hl7v2` fixture, which makes it `long`. If they are missing, the test is skipped,
+or fails if `MEDLOCK_REQUIRE_TEST_DATA` is set and not empty.
 """
 
 import os

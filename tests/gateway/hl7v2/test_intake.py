@@ -34,11 +34,9 @@ from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, message, open_ward, oru, pid
 from tests.gateway.http.harness import patient
 from tests.gateway.http.patients import agree, approve, repair, repaired
-from tests.support import samples
 from tests.support.waiting import async_until
 
 ANOTHER = "AE patient.another_person"
-SAMPLES = samples.DATA / "hl7v2"
 
 
 @pytest.fixture
@@ -529,9 +527,9 @@ def sample(path: Path) -> tuple[bytes, Any]:
 
 @pytest.mark.long
 async def test_each_sample_is_accepted_alone_and_its_results_are_found(
-    hospitals: Hospitals, tmp_path: Path
+    hospitals: Hospitals, tmp_path: Path, hl7v2: Path
 ) -> None:
-    paths = sorted(samples.require(SAMPLES).glob("*/*.hl7"))
+    paths = sorted(hl7v2.glob("*/*.hl7"))  # noqa: ASYNC240 - no node runs yet
     assert paths
     for path in paths:
         data, sender = sample(path)
@@ -559,10 +557,10 @@ async def check_results(ward: Ward, data: bytes) -> None:
 @pytest.mark.parametrize("order", ["1212", "2121"])
 @pytest.mark.long
 async def test_preliminary_and_final_reports_end_the_same_in_any_order(
-    ward: Ward, order: str
+    ward: Ward, order: str, hl7v2: Path
 ) -> None:
     for each in order:
-        data, sender = sample(samples.require(SAMPLES) / "microsoft" / f"LAB-ORU-{each}.hl7")
+        data, sender = sample(hl7v2 / "microsoft" / f"LAB-ORU-{each}.hl7")
         assert (await ward.send(data, sender)).startswith("AA")
         ward.lose_hashes()
     results, reports = await ward.stored("Observation"), await ward.stored("DiagnosticReport")

@@ -5,6 +5,7 @@ import re
 import tracemalloc
 from dataclasses import replace
 from itertools import permutations
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -17,7 +18,6 @@ from gateway.hl7v2.conversion import MERGES, convert
 from gateway.hl7v2.message import Rejected, parse, read_header
 from gateway.hl7v2.resources import Conversion, apply
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
-from tests.support import samples
 from tests.support.randomness import rng
 
 MRN = "urn:example:mrn"
@@ -71,8 +71,8 @@ class Store:
 
 
 @pytest.fixture(scope="module")
-def real() -> dict[str, bytes]:
-    files = sorted(samples.require(samples.HL7V2).glob("*/*.hl7"))
+def real(hl7v2: Path) -> dict[str, bytes]:
+    files = sorted(hl7v2.glob("*/*.hl7"))
     return {each.stem: each.read_bytes() for each in files}
 
 

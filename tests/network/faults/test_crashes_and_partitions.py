@@ -10,6 +10,7 @@ from tests.network.harness import NODES, Testnet, load
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
+PATIENT = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "patient.json"
 
 
 async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None:
@@ -58,11 +59,11 @@ async def test_a_network_split_in_half_commits_nothing_and_reports_why(
 
 
 async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
-    faulty_network: Testnet, fhir: Path
+    faulty_network: Testnet,
 ) -> None:
     before = set((faulty_network.path / "wallets").glob("patient-*"))
     faulty_network.testnet("partition", "hospital-a,hospital-b/manufacturer,wholesaler")
-    put = ("put", fhir / "Buster_Hoeger.json", "--as", "hospital-a", "--json")
+    put = ("put", PATIENT, "--as", "hospital-a", "--json")
     output = faulty_network.run("record", *put, "--timeout", 2, exit_code=6)
     error = json.loads(output.err.splitlines()[-1])["error"]
     assert error["number"] == "E040"

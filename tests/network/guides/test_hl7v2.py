@@ -15,7 +15,6 @@ from testnet.transcript import Shell, console_blocks
 from tests.network.harness import Testnet, run
 from tests.network.reconfigured import log, restart, write
 from tests.network.transcript import ROOT, document_shell
-from tests.support import samples
 from tests.support.certificates import certificate_for
 from tests.support.waiting import until
 from web.libraries import WEB
@@ -82,10 +81,10 @@ def test_the_first_message_prints_the_documented_output(shell: Shell, nodes: Tes
 
 
 def test_both_clients_deliver_every_sample(
-    nodes: Testnet, directory: Directory, tmp_path: Path
+    nodes: Testnet, directory: Directory, tmp_path: Path, hl7v2: Path
 ) -> None:
     """The samples reuse patient numbers, so each gets its own sender and identifier system."""
-    files = sorted(samples.require(samples.DATA / "hl7v2").glob("*/*.hl7"))
+    files = sorted(hl7v2.glob("*/*.hl7"))
     messages, senders, expected = [], [], []
     for number, file in enumerate(files):
         lines = [each.split("|") for each in file.read_text("utf-8-sig").splitlines() if each]

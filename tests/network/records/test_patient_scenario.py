@@ -30,17 +30,24 @@ from tests.network.delays import DELAY_MAX, Meter
 from tests.network.gateways import A, B, Gateways, StolenNode
 from tests.network.harness import NODES, Testnet, medlock, running
 from tests.network.plaintext import find_in_files, personal_strings
+from tests.support.patients import sample_patient
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.network
-ORGANIZATION_BUNDLES = ("hospitalInformation", "practitionerInformation")
 SAMPLES = Path(__file__).parents[3] / "configs" / "samples" / "patient"
 TERMINOLOGY = "http://terminology.hl7.org"
 RUN_BYTES = 16
 HEADER_BYTES_MAX = 256
 """The most bytes of format header and wrapped key that precede a ciphertext."""
 SEAL_FORMAT_BYTES_MAX = 16
-PATIENT_BUNDLES = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
+PATIENTS = ("consenting", "injured", "erased")
+SYNTHEA = {
+    "hospitals": "hospitalInformation.json",
+    "practitioners": "practitionerInformation.json",
+    "consenting": "Liz_Conn.json",
+    "injured": "Buster_Hoeger.json",
+    "erased": "Clemente_Kreiger.json",
+}
 
 
 @dataclass(frozen=True)
@@ -73,33 +80,41 @@ class Loaded:
 class Scenario:
     gateways: Gateways
     loaded: dict[str, Loaded]
+    personal_strings_min: int
 
     @property
     def network(self) -> Testnet:
         return self.gateways.network
 
     @property
-    def liz(self) -> Loaded:
-        return self.loaded["Liz_Conn"]
+    def consenting(self) -> Loaded:
+        return self.loaded["consenting"]
 
 
-@pytest.fixture(scope="module")
-def scenario(fhir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenario]:
+@pytest.fixture(scope="module", params=["own", pytest.param("synthea", marks=pytest.mark.long)])
+def scenario(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Scenario]:
     """A network in which hospital A has loaded all bundles through its gateway."""
+    if request.param == "own":
+        bundles = {name: sample_patient(number) for number, name in enumerate(PATIENTS)}
+        strings_min = 15
+    else:
+        folder = request.getfixturevalue("fhir")
+        bundles = {name: json.loads((folder / file).read_bytes()) for name, file in SYNTHEA.items()}
+        strings_min = 500
     with running(
         tmp_path_factory.mktemp("patients") / "testnet", "--set", "storage.leveldb_compression=none"
     ) as network:
-        yield asyncio.run(load_bundles(Gateways(network), fhir))
+        gateways = Gateways(network)
+        yield Scenario(gateways, asyncio.run(load_bundles(gateways, bundles)), strings_min)
 
 
-async def load_bundles(gateways: Gateways, fhir: Path) -> Scenario:
+async def load_bundles(gateways: Gateways, bundles: dict[str, Any]) -> dict[str, Loaded]:
     await gateways.enroll_staff()
-    loaded = {}
-    for name in (*ORGANIZATION_BUNDLES, *PATIENT_BUNDLES):
-        bundle = json.loads((fhir / f"{name}.json").read_bytes())
-        loaded[name] = Loaded(bundle, await gateways.load(A, bundle))
+    loaded = {name: Loaded(each, await gateways.load(A, each)) for name, each in bundles.items()}
     await gateways.network.wait_for_agreement(idle=True)
-    return Scenario(gateways, loaded)
+    return loaded
 
 
 def by_path(reply: Reply) -> dict[str, Any]:
@@ -109,7 +124,7 @@ def by_path(reply: Reply) -> dict[str, Any]:
 
 
 @pytest.mark.guarantee("C21")
-@pytest.mark.parametrize("name", PATIENT_BUNDLES)
+@pytest.mark.parametrize("name", PATIENTS)
 async def test_a_bundle_is_read_back_unchanged(scenario: Scenario, name: str) -> None:
     loaded = scenario.loaded[name]
     reply = await scenario.gateways.get(A, f"/Patient/{loaded.pseudonym.hex()}/$everything")
@@ -123,16 +138,16 @@ async def test_a_bundle_is_read_back_unchanged(scenario: Scenario, name: str) ->
 async def test_consent_allows_reading_and_revocation_ends_it(
     scenario: Scenario, tmp_path: Path
 ) -> None:
-    gateways, network, liz = scenario.gateways, scenario.network, scenario.liz
-    wallet = f"patient-{liz.pseudonym.hex()}"
+    gateways, network, consenting = scenario.gateways, scenario.network, scenario.consenting
+    wallet = f"patient-{consenting.pseudonym.hex()}"
     shown = network.run("wallet", "show", wallet, "--card", "--json").document
     everything = f"/Patient/{shown['id']}/$everything"
-    general = await gateways.general_key(liz.pseudonym)
+    general = await gateways.general_key(consenting.pseudonym)
 
     denied = await gateways.get(B, everything, "doctor-b")
     assert (denied.status, denied.reason) == (403, "access.denied.nothing_permits")
     assert denied.issue["diagnostics"]
-    requested = await gateways.post(B, "/Consent", proposed(liz.pseudonym), "doctor-b")
+    requested = await gateways.post(B, "/Consent", proposed(consenting.pseudonym), "doctor-b")
     assert requested.status == 201, requested.body
     await network.wait_for_agreement()
     seen = network.run("access", "requests", "--as", wallet, "--json").document["requests"]
@@ -143,15 +158,17 @@ async def test_consent_allows_reading_and_revocation_ends_it(
         *("--days", "30", "--as", wallet, "--json"),
     ).document
     consent = bytes.fromhex(decided["consent"])
-    assert await gateways.key_grants(liz.pseudonym) == [], "a consent must not carry a key"
+    assert await gateways.key_grants(consenting.pseudonym) == [], "a consent must not carry a key"
 
     await network.wait_for_agreement()
     before_ms = await tip_ms(network, B)
     read = await gateways.get(B, everything, "doctor-b")
     after_ms = await tip_ms(network, B)
-    assert by_path(read) == liz.expected
-    both = {general.category, emergency_summary(liz.pseudonym)}
-    logged = {it.id: it.entry for it in (await gateways.accesses(liz.pseudonym, B))[-len(both) :]}
+    assert by_path(read) == consenting.expected
+    both = {general.category, emergency_summary(consenting.pseudonym)}
+    logged = {
+        it.id: it.entry for it in (await gateways.accesses(consenting.pseudonym, B))[-len(both) :]
+    }
     doctor = gateways.staff["doctor-b"].principal
     assert {(it.organization, it.cited, it.actor) for it in logged.values()} == {
         (B, consent, doctor)
@@ -160,7 +177,7 @@ async def test_consent_allows_reading_and_revocation_ends_it(
         (AccessedContent(each, general.author),) for each in both
     }
     await network.wait_for_agreement()
-    key_grants = await gateways.key_grants(liz.pseudonym)
+    key_grants = await gateways.key_grants(consenting.pseudonym)
     assert sorted((it.entry.access, it.reader) for it in key_grants) == [
         (each, organization_owner(B)) for each in sorted(logged)
     ]
@@ -170,12 +187,12 @@ async def test_consent_allows_reading_and_revocation_ends_it(
             before_ms < logged_ms(key_grant.entry.access) < key_grant.entry.granted_ms <= after_ms
         )
 
-    await gateways.revoke(liz.pseudonym, consent)
+    await gateways.revoke(consenting.pseudonym, consent)
     again = await gateways.get(B, everything, "doctor-b")
     assert (again.status, again.reason) == (403, "access.denied.nothing_permits")
-    written = observation(f"Patient/{liz.pseudonym.hex()}")
+    written = observation(f"Patient/{consenting.pseudonym.hex()}")
     record = await gateways.create(A, written, "doctor-a")
-    fresh = await gateways.general_key(liz.pseudonym)
+    fresh = await gateways.general_key(consenting.pseudonym)
     assert fresh.epoch == general.epoch + 1
     await network.wait_for_agreement()
     stolen = StolenNode(network, B, tmp_path)
@@ -184,7 +201,7 @@ async def test_consent_allows_reading_and_revocation_ends_it(
     assert {each.name for each in keys} == {general}, "B keeps only the key that it was granted"
     async with network.api(B) as api:
         assert not stolen.opens(record, (await api.get(endpoints.RECORD, record)).entry, keys)
-        earlier = bytes.fromhex(liz.first("Condition").partition("/")[2])
+        earlier = bytes.fromhex(consenting.first("Condition").partition("/")[2])
         assert stolen.opens(earlier, (await api.get(endpoints.RECORD, earlier)).entry, keys), (
             "revocation does not take back earlier records"
         )
@@ -194,12 +211,12 @@ async def test_consent_allows_reading_and_revocation_ends_it(
 async def test_an_emergency_opens_the_summary_and_nothing_else(
     scenario: Scenario, tmp_path: Path
 ) -> None:
-    gateways, network, buster = (
+    gateways, network, injured = (
         scenario.gateways,
         scenario.network,
-        scenario.loaded["Buster_Hoeger"],
+        scenario.loaded["injured"],
     )
-    pseudonym = buster.pseudonym
+    pseudonym = injured.pseudonym
     tag = {"system": "urn:medlock:category", "code": "emergency-summary"}
     allergy = {
         "resourceType": "AllergyIntolerance",
@@ -240,7 +257,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     assert read.status == 200, read.body
     assert [each["id"] for each in read.resources] == [summary.hex()]
     observation_read = await gateways.get(
-        B, f"/{buster.first('Observation')}", "doctor-b", purpose="ETREAT"
+        B, f"/{injured.first('Observation')}", "doctor-b", purpose="ETREAT"
     )
     assert observation_read.status == 403
     logged = [each for each in await gateways.accesses(pseudonym, B) if each.entry.cited]
@@ -269,7 +286,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
 
 async def test_a_care_plan_shows_the_patients_response(scenario: Scenario) -> None:
     gateways, network = scenario.gateways, scenario.network
-    pseudonym = scenario.loaded["Buster_Hoeger"].pseudonym.hex()
+    pseudonym = scenario.loaded["injured"].pseudonym.hex()
     proposed_plan = network.run(
         *("careplan", "propose", SAMPLES / "care-plan.json", "--patient", pseudonym),
         *("--as", "doctor-a", "--json"),
@@ -295,7 +312,7 @@ async def test_a_care_plan_shows_the_patients_response(scenario: Scenario) -> No
 
 
 @pytest.mark.guarantee("P59")
-@pytest.mark.parametrize("name", PATIENT_BUNDLES)
+@pytest.mark.parametrize("name", PATIENTS)
 async def test_searches_find_every_resource_only_for_authorized_readers(
     scenario: Scenario, name: str
 ) -> None:
@@ -339,7 +356,7 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
     scenario: Scenario, tmp_path: Path
 ) -> None:
     gateways, network = scenario.gateways, scenario.network
-    pseudonym = scenario.loaded["Clemente_Kreiger"].pseudonym
+    pseudonym = scenario.loaded["erased"].pseudonym
     await gateways.grant(pseudonym, Provision())
     everything = f"/Patient/{pseudonym.hex()}/$everything"
     assert (await gateways.get(B, everything, "doctor-b")).status == 200
@@ -383,8 +400,8 @@ async def test_no_personal_data_appears_in_errors_metrics_or_files(scenario: Sce
     strings = {
         string for each in scenario.loaded.values() for string in personal_strings(each.bundle)
     }
-    assert len(strings) > 500
-    wrong = scenario.liz.bundle["entry"][0]["resource"]
+    assert len(strings) > scenario.personal_strings_min
+    wrong = scenario.consenting.bundle["entry"][0]["resource"]
     name = wrong["name"][0]["family"] + wrong["identifier"][1]["value"]
     strings |= {name.encode(), wrong["identifier"][1]["value"].encode()}
     strings |= {b"severe allergy", b"amoxicillin", b"unconscious", b"Anticoagulation at home"}
@@ -392,7 +409,7 @@ async def test_no_personal_data_appears_in_errors_metrics_or_files(scenario: Sce
         for reply in (
             await gateways.post(node, "/Patient", wrong | {"gender": name}),
             await gateways.post(node, "/Patient", wrong | {"gendre": name}),
-            await gateways.post(node, "", scenario.liz.bundle | {"type": name}),
+            await gateways.post(node, "", scenario.consenting.bundle | {"type": name}),
             await gateways.get(node, f"/Patient?colour={name}"),
             await gateways.get(node, f"/Patient?{name}={name}"),
             await gateways.post(node, "/Patient", wrong | {name: name}),

@@ -38,7 +38,6 @@ from tests.gateway.http.harness import Harness, observation, patient, served, sy
 from tests.gateway.http.helpers import erase, save_wallets
 from tests.gateway.http.sample_resources import LIZ, document, resources
 from tests.support.randomness import rng
-from tests.support.samples import FHIR, require
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -564,10 +563,10 @@ def test_memory_does_not_grow_with_the_input(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("fhir")
 async def test_synthea_shuffled_killed_and_imported_again(
     importer: Importer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    require(FHIR)
     names = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn", "practitionerInformation")
     entries = [each for name in names for each in synthea(f"{name}.json")["entry"]]
     found = {
@@ -607,10 +606,10 @@ async def test_synthea_shuffled_killed_and_imported_again(
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("fhir")
 async def test_what_one_network_exports_another_imports(
     importer: Importer, hospitals: Hospitals, tmp_path: Path
 ) -> None:
-    require(FHIR)
     (tmp_path / "first").mkdir()
     async with served(hospitals, tmp_path / "first") as first:
         liz = patient("Liz")

@@ -11,7 +11,6 @@ from gateway.fhir.references import references
 from gateway.fhir.validation import validate
 from gateway.repository.summary import operation
 from tests.gateway.http.harness import Harness, Reply, observation, patient, synthea, transaction
-from tests.support.samples import FHIR
 
 CLINICAL = "http://terminology.hl7.org/CodeSystem/condition-clinical"
 VERIFICATION = "http://terminology.hl7.org/CodeSystem/condition-ver-status"
@@ -41,15 +40,8 @@ def about(pseudonym: bytes, kind: str, **more: Any) -> dict[str, Any]:
     return {"resourceType": kind, "subject": {"reference": f"Patient/{pseudonym.hex()}"}, **more}
 
 
-@pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
-@pytest.mark.parametrize(
-    "name",
-    [
-        "Liz_Conn",
-        pytest.param("Buster_Hoeger", marks=pytest.mark.slow),
-        pytest.param("Clemente_Kreiger", marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.usefixtures("fhir")
+@pytest.mark.parametrize("name", ["Liz_Conn", "Buster_Hoeger", "Clemente_Kreiger"])
 async def test_synthea_patients_give_valid_documents(harness: Harness, name: str) -> None:
     for each in ("hospitalInformation", "practitionerInformation", name):
         stored = await harness.a.post("", synthea(f"{each}.json"), who="service")

@@ -6,9 +6,7 @@ import pytest
 
 from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.gateway.http.sample_resources import bare
-from tests.support.samples import FHIR
 
-needs_samples = pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
 NOWHERE = "urn:uuid:ffffffff-0000-4000-8000-000000000000"
 
 
@@ -18,7 +16,7 @@ def locations(reply: Any) -> list[str]:
 
 
 @pytest.mark.guarantee("C21")
-@needs_samples
+@pytest.mark.usefixtures("fhir")
 @pytest.mark.parametrize("name", ["Liz_Conn.json", "hospitalInformation.json"])
 async def test_every_resource_reads_back_unchanged(harness: Harness, name: str) -> None:
     sent = synthea(name)

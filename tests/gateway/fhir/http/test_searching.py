@@ -3,8 +3,8 @@
 import pytest
 
 from gateway.repository import patient_searches
-from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
-from tests.support.samples import FHIR
+from tests.gateway.http.harness import Harness, observation, patient, transaction
+from tests.support.patients import sample_patient
 
 
 async def written(harness: Harness, count: int) -> None:
@@ -89,15 +89,14 @@ async def test_summary_and_elements_trim_results(harness: Harness) -> None:
     assert (await harness.a.get(f"/Observation/{cut['id']}?colour=red")).status == 400
 
 
-@pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
 async def test_everything_returns_a_whole_bundle_in_pages(harness: Harness) -> None:
-    sent = synthea("Liz_Conn.json")
+    sent = sample_patient(0)
     reply = await harness.a.post("", sent)
     owner = reply.document["entry"][0]["response"]["location"].split("/")[1][:32]
     types = sorted(each["resource"]["resourceType"] for each in sent["entry"])
     whole = await harness.a.get(f"/Patient/{owner}/$everything")
     assert sorted(each["resourceType"] for each in whole.resources) == types
-    url: str | None = f"/Patient/{owner}/$everything?_count=40"
+    url: str | None = f"/Patient/{owner}/$everything?_count=20"
     seen: list[str] = []
     while url is not None:
         page = await harness.a.get(url)

@@ -137,8 +137,7 @@ async def created(harness: Harness, *resources: Any) -> list[str]:
     return [each["response"]["location"].split("/")[1] for each in reply.document["entry"]]
 
 
-@pytest.mark.long
-@pytest.mark.skipif(not SEARCHES.exists(), reason="needs the sample data")
+@pytest.mark.usefixtures("fhir")
 async def test_each_search_finds_exactly_its_matches(harness: Harness) -> None:
     searches = json.loads(SEARCHES.read_bytes())
     assert len(searches) == 110
