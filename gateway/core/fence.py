@@ -33,6 +33,10 @@ _ATTEMPTS_MAX: Final = 3
 T = TypeVar("T")
 
 
+class _Superseded(Busy):
+    fix = SUPERSEDED.fix
+
+
 class Fence:
     """Holds the member's fencing token. Use it from the event loop.
 
@@ -95,7 +99,7 @@ class Fence:
     def check_not_superseded(self) -> None:
         """Raises `Busy` if another gateway has replaced this one's token."""
         if self.is_superseded():
-            raise Busy(SUPERSEDED.code, f"{SUPERSEDED.cause}; {SUPERSEDED.fix}")
+            raise _Superseded(SUPERSEDED.code, SUPERSEDED.cause)
 
     async def _replace(self) -> None:
         """Commits a new token, unless another replacement is committed first."""

@@ -8,9 +8,11 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from chain.errors import Rejected
 from chain.transaction import BODY, SIGNED
 from client.builder import Provision
 from client.wallets.wallet import load_wallet
@@ -132,7 +134,10 @@ def repair(kind: str) -> Callable[[Ward], Awaitable[Send]]:
     async def prepare(ward: Ward) -> Send:
         harness = ward.harness
         home = harness.b if kind == "join" else harness.a
-        ours = (await harness.a.post("/Patient", patient("Ames"))).document["id"][:32]
+        keyless = {"Prefer": "no-demo-wallet"}
+        ours = (await harness.a.post("/Patient", patient("Ames"), headers=keyless)).document["id"][
+            :32
+        ]
         other = (await home.post("/Patient", patient("Ames", "2"))).document["id"][:32]
         if kind == "join":
             wallet = load_wallet(home.gateway.wallets.path(bytes.fromhex(other)), SECRET)
@@ -244,7 +249,7 @@ def register(ward: Ward, family: str) -> Send:
 
 
 @pytest.mark.parametrize(
-    "write", ["conditional create", "HL7 v2 merge", "merge", "join", "separation"]
+    "write", ["conditional create", "HL7 v2 result", "HL7 v2 merge", "merge", "join", "separation"]
 )
 async def test_write_starts_over_if_another_timeout_replaces_its_token(
     ward: Ward, write: str
@@ -260,6 +265,18 @@ async def test_write_starts_over_if_another_timeout_replaces_its_token(
         delay.timeout.set()
         assert await request
     assert totals(ward) == expected
+
+
+@pytest.mark.parametrize("write", ["conditional create", "HL7 v2 result", "merge"])
+async def test_write_that_is_always_fenced_is_to_be_sent_again(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch, write: str
+) -> None:
+    send = await WRITES[write][0](ward)
+    with monkeypatch.context() as patch:
+        fenced = AsyncMock(side_effect=Rejected("gateway.fenced", "actions[1].token"))
+        patch.setattr(ward.harness.a.solo, "submit", fenced)
+        assert not await send()
+    assert await send()
 
 
 @pytest.mark.parametrize("lost", ["response", "folder"])

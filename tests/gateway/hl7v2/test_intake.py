@@ -537,8 +537,9 @@ async def test_each_sample_is_accepted_alone_and_its_results_are_found(
         async with open_ward(hospitals, folder) as ward:
             answer = await ward.send(data, sender)
             assert answer[:2] == ("AR" if path.name.startswith("DFT") else "AA"), (path, answer)
-            before = ward.height
             await ward.restart(lose_database=True)
+            await ward.harness.a.gateway.fence.token()  # A new token takes a block of its own.
+            before = ward.height
             assert ((await ward.send(data, sender))[:2], ward.height) == (answer[:2], before), path
             if b"|ORU^" in data:
                 await check_results(ward, data)

@@ -55,8 +55,9 @@ async def test_messages_wait_for_a_move_that_a_restart_interrupts(
 
         async def once(*arguments: Any, **more: Any) -> None:
             await write(*arguments, **more)
-            stuck.set()
-            await asyncio.Event().wait()
+            if "token" not in more:  # The join's proposal has one, and the move does not.
+                stuck.set()
+                await asyncio.Event().wait()
 
         monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
         monkeypatch.setattr(writer, "write", once)

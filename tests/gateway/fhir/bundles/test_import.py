@@ -380,6 +380,7 @@ async def test_import_continues_after_a_full_disk_and_a_lost_quorum(
     monkeypatch.setattr(sending, "RESOURCES_MAX", 2)
     results = [observation("Patient/1", id=each) for each in "abcde"]
     importer.write("a.ndjson", [patient("Liz", id="1"), *results])
+    await importer.harness.a.gateway.fence.token()  # The first token takes a block of its own.
     await importer.harness.settled()  # The hook must not reach a starting gateway's connections.
     with monkeypatch.context() as patch:
         patch.setattr(apsw, "connection_hooks", [lambda it: it.pragma("max_page_count", 2)])
@@ -447,6 +448,7 @@ async def test_files_that_change_while_a_transaction_awaits_a_quorum_double_noth
         await importer.counts()
     else:
         del liz["identifier"]
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     lines = [] if is_numbered else [liz]
     with monkeypatch.context() as patch:
         patch.setattr(solo, "autocommit", False)

@@ -57,6 +57,7 @@ async def test_bundle_is_stored_once_whatever_became_of_the_first_request(
 ) -> None:
     node, bundle = harness.a.solo, transaction(person, observation(), observation())
     principals, records = count(harness)
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     node.autocommit = first == "committed"
     with pytest.MonkeyPatch.context() as patch:
         time_out(harness, patch)
@@ -104,6 +105,7 @@ async def test_write_that_depends_on_a_lookup_is_not_doubled_after_a_timeout(
     async with open_ward(hospitals, tmp_path) as ward:
         harness = ward.harness
         await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})  # Creates the key.
+        await harness.a.gateway.fence.token()  # The first token takes a block of its own.
         principals, records = count(harness)
         harness.a.solo.autocommit = False
         with pytest.MonkeyPatch.context() as patch:
@@ -119,6 +121,7 @@ async def test_write_that_depends_on_a_lookup_is_not_doubled_after_a_timeout(
 
 
 async def test_only_block_time_shows_that_a_write_has_expired(harness: Harness) -> None:
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     node = harness.a.solo
     await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})
     _, records = count(harness)
@@ -144,6 +147,7 @@ async def test_only_block_time_shows_that_a_write_has_expired(harness: Harness) 
 
 
 async def test_write_is_not_doubled_if_the_node_was_too_busy_to_await_it(harness: Harness) -> None:
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     node, (principals, records) = harness.a.solo, count(harness)
     node.autocommit = False
     with pytest.MonkeyPatch.context() as patch:

@@ -20,6 +20,7 @@ def locations(reply: Any) -> list[str]:
 @pytest.mark.parametrize("name", ["Liz_Conn.json", "hospitalInformation.json"])
 async def test_every_resource_reads_back_unchanged(harness: Harness, name: str) -> None:
     sent = synthea(name)
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     height = harness.solo.store.tip().header.height  # type: ignore[union-attr]
     reply = await harness.a.post("", sent)
     places = locations(reply)
@@ -59,6 +60,7 @@ async def test_two_patients_with_the_same_urn_stay_separate(harness: Harness) ->
 
 
 async def test_partly_invalid_transaction_changes_nothing(harness: Harness) -> None:
+    await harness.a.gateway.fence.token()  # The first token takes a block of its own.
     height = harness.solo.store.tip()
     wrong = observation(status="imaginary")
     lost = observation(NOWHERE)
