@@ -5,8 +5,8 @@ The layers keep the HTTP code from importing this module.
 
 from functools import cache
 
+from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
-from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.reading import Opened
 from gateway.repository.context import Versions
 from gateway.repository.store import ResourceStore

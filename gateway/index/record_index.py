@@ -24,6 +24,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
+from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
@@ -47,7 +48,6 @@ from gateway.index.visibility import Visibility
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.patients.persons import Persons
-from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries

@@ -25,11 +25,11 @@ from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
 from gateway.core.chain import Chain, NoQuorum
+from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
-from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from gateway.records.permissions import PAGE, Basis, Permissions, ReadPlan, Requester
 from gateway.records.permitted_periods import GroupKey

@@ -14,6 +14,7 @@ from typing import Final
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
+from gateway.core.contents import Contents
 from gateway.core.errors import Denied, Erased
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
@@ -28,7 +29,6 @@ from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import referenced_records
 from gateway.index.record_index import IndexItem
-from gateway.records.contents import Contents
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources

@@ -11,10 +11,10 @@ from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
+from gateway.core.contents import Contents
 from gateway.core.errors import ReadError, Unavailable
 from gateway.epcis.model.documents import ResultEvent
 from gateway.keys.keyring import Keyring
-from gateway.records.contents import Contents
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
 from ledger.supply.queries.items import event_number

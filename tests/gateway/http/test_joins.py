@@ -10,9 +10,9 @@ from client.builder import Provision, ProxyScope
 from client.fhir_json import canonical
 from client.wallets.wallet import card as wallet_card
 from client.wallets.wallet import new_wallet
+from gateway.core.contents import ciphertexts
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.patients import repairs
-from gateway.records.contents import ciphertexts
 from gateway.repository.client_ids import ledger_id
 from ledger import queries
 from ledger.access.patient_queries import erasure

@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 
 from client.wallets.wallet import recipient
+from gateway.core.contents import name_of
 from gateway.core.fair_executor import THREADS
 from gateway.database import DatabaseProblem, Rows, cursors
 from gateway.index import record_index
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search.matches import Matches
-from gateway.records.contents import name_of
 from ledger import queries
 from ledger.access import patient_queries
 from node.backend import Busy

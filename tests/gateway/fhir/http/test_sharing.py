@@ -5,7 +5,7 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from gateway.records.contents import Contents
+from gateway.core.contents import Contents
 from gateway.repository import everything
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.fields import Period
