@@ -1,6 +1,7 @@
 """The gateway's only view of its node: it reads the chain and commits transactions to it."""
 
 import logging
+from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from functools import partial
 from hashlib import sha256
@@ -15,19 +16,22 @@ from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
+from gateway.core.contents import Contents
 from gateway.core.turns import Turns
 from ledger import queries
 from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
+from ledger.schema.goods import EventEntry
+from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState, decoded
 from node.api.routes.supply import actions_of
 from node.backend import Backend, Busy, Committed, is_current
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
 from node.health.condition import FOREIGN_KEY
-from storage.errors import AttachmentErased, QuotaExceeded
+from storage.errors import AttachmentErased, AttachmentMissing, QuotaExceeded
 from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -109,9 +113,7 @@ class Chain:
         self.receipt = backend.receipt
         self.supply_actions = partial(actions_of, store)
 
-        self.attachments = backend.attachments
-        self.obtain = backend.obtain
-        self.reading = backend.reading
+        self.attachment_writer = backend.attachments.writer
         self.uploaded = backend.uploaded
         self.finish_erasures = backend.finish_erasures
         self.objects_url = backend.objects_url
@@ -119,6 +121,34 @@ class Chain:
         self.in_thread = backend.in_thread
         self.registry = backend.registry
         self.tables = backend.tables
+
+    async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> Contents:
+        """Fetches those of the attachments that this node lacks, and returns a reader for all of
+        them. Raises `Busy` as described for `Backend.obtain`."""
+        await self._backend.obtain(hashes, required=required)
+        return Contents(self._backend, hashes)
+
+    def event_contents(self, events: Iterable[EventEntry]) -> Contents:
+        """Returns a reader for the documents of `events`, which every node downloads by itself."""
+        return Contents(self._backend, [each.content.ciphertext for each in events])
+
+    def sealed_key(self, digest: bytes) -> bytes:
+        """Returns an attachment with sealed keys, which every node downloads by itself. Raises the
+        attachment store's errors. Blocking."""
+        return self._backend.attachments.read(digest)
+
+    def is_fetched(self, digest: bytes) -> bool:
+        """Returns whether an attachment has been downloaded or erased. Blocking."""
+        return self._backend.attachments.has(digest) or self._backend.attachments.erased(digest)
+
+    def content_size(self, entry: RecordEntry) -> int:
+        """Returns the length of a record version's ciphertext, or 0 if this node lacks it."""
+        if entry.content is None:
+            return 0
+        try:
+            return self._backend.attachments.size(entry.content.ciphertext)
+        except (AttachmentMissing, AttachmentErased):
+            return 0
 
     @property
     def recipient(self) -> Recipient:

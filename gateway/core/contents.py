@@ -1,10 +1,10 @@
 """Verifies record attachments against the chain and decrypts them.
 
-All methods block. The caller must have authorized and logged the access. It must also have fetched
-the attachments from peers if this node does not store them.
+Reads block. The caller must have authorized and logged the access.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,8 +16,7 @@ from client.reading import category_name, open_record
 from gateway.core.errors import Erased, TooLarge, Unavailable, Unreadable
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordContent, RecordEntry
-from node.backend import Busy
-from storage.attachments import AttachmentStore
+from node.backend import Backend, Busy
 from storage.errors import (
     AttachmentDamaged,
     AttachmentErased,
@@ -28,6 +27,7 @@ from storage.errors import (
 WHOLE_BYTES_MAX: Final = 64 << 20
 """The maximum number of bytes that one read decrypts in memory, for all of its records together. A
 record that does not fit fails with `TooLarge`."""
+_NOT_OBTAINED: Final = "an attachment must be obtained before it is read"
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,20 +56,23 @@ def ciphertexts(entries: Iterable[RecordEntry]) -> list[bytes]:
 
 
 class Contents:
-    """Decrypts content from the node's attachment store."""
+    """Reads the attachments with the given `hashes`, and no others. Get one from `Chain.obtain`,
+    because a node may not store an attachment until it is asked to."""
 
-    def __init__(self, attachments: AttachmentStore, chain_id: str) -> None:
-        self._attachments = attachments
-        self._chain_id = chain_id
+    def __init__(self, backend: Backend, hashes: Iterable[bytes]) -> None:
+        self._backend = backend
+        self._attachments = backend.attachments
+        self._chain_id = backend.genesis.chain_id
+        self._hashes = frozenset(hashes)
 
-    def size(self, entry: RecordEntry) -> int:
-        """Returns the length of a record version's ciphertext, or 0 if this node lacks it."""
-        if entry.content is None:
-            return 0
-        try:
-            return self._attachments.size(entry.content.ciphertext)
-        except (AttachmentMissing, AttachmentErased):
-            return 0
+    def reading(self) -> AbstractContextManager[None]:
+        """Returns a context manager that selects the worker threads for these attachments."""
+        return self._backend.reading(self._hashes)
+
+    def raw(self, digest: bytes) -> bytes:
+        """Returns an attachment without decrypting it. Raises the attachment store's errors."""
+        assert digest in self._hashes, _NOT_OBTAINED
+        return self._attachments.read(digest)
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
         """Returns the decrypted content of a record version, and the first bytes of its attachment.
@@ -95,6 +98,7 @@ class Contents:
             raise Unreadable(error.code) from None
 
     def _read(self, ciphertext: bytes, bytes_max: int) -> bytes:
+        assert ciphertext in self._hashes, _NOT_OBTAINED
         try:
             if self._attachments.size(ciphertext) > bytes_max:
                 raise TooLarge
@@ -109,6 +113,7 @@ class Contents:
     def chunks(self, sealed: Sealed) -> Iterator[bytes]:
         """Yields the decrypted content in chunks, using bounded memory. Verification completes only
         after the last chunk, so discard the output if an exception is raised."""
+        assert sealed.content.ciphertext in self._hashes, _NOT_OBTAINED
         content_id = content_id_of(sealed.key, self._chain_id, sealed.record, sealed.entry.version)
         opener = ContentOpener(content_id, sealed.key, sealed.content.key_commitment)
         try:

@@ -5,7 +5,7 @@ The layers keep the HTTP code from importing this module.
 
 from functools import cache
 
-from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
+from gateway.core.contents import Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Retracted, Unavailable, Unreadable
 from gateway.records.reading import Opened
 from gateway.repository.context import Versions
@@ -19,7 +19,6 @@ async def read_unlogged(store: ResourceStore, versions: Versions) -> list[Opened
     the latest). The reads are neither authorized nor logged, so the content must not be
     disclosed to anyone. Raises `Busy` or `Unavailable` if this node lacks a key or content."""
     state, key_of = store.chain.state, cache(store.record_index.key_of)
-    contents = Contents(store.chain.attachments, store.chain.network.chain_id)
 
     def entry_of(record: bytes, version: int | None) -> RecordEntry:
         last = queries.record(state, record)
@@ -45,6 +44,6 @@ async def read_unlogged(store: ResourceStore, versions: Versions) -> list[Opened
         return []
     found = await store.chain.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
     hashes = ciphertexts(entry for _, entry in found)
-    await store.chain.obtain(hashes, required=False)
-    with store.chain.reading(hashes):
+    contents = await store.chain.obtain(hashes, required=False)
+    with contents.reading():
         return await store.chain.in_thread(lambda: [opened(*each) for each in found])

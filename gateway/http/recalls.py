@@ -24,6 +24,7 @@ from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
 from node.api.server.parameters import number
+from node.api.server.problems import not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
 
@@ -111,15 +112,14 @@ async def read_recall_note(call: Call) -> web.Response:
     chain = call.request.app[CHAIN]
 
     recall = await read_state(call, lambda state: quality.recall(state, call.arguments["id"]))
-    if recall is not None and recall.note is not None:
-        await chain.obtain([recall.note])
+    if recall is None or (note := recall.note) is None:
+        raise not_found("note", "path.id")
+    contents = await chain.obtain([note])
 
     def opened() -> str | None:
-        if recall is None or recall.note is None:
-            return None
         author = organization_owner(recall.organization)
         try:
-            raw = chain.attachments.read(recall.note)
+            raw = contents.raw(note)
             return open_note(raw, chain.network.chain_id, author, chain.wallet.keyring())
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None

@@ -129,6 +129,7 @@ async def read_note(call: Call) -> web.Response:
         raise not_found("note", "path.hash")
 
     chain_id = chain.network.chain_id
+    contents = await chain.obtain([digest])
 
     def opened() -> str | None:
         # Another member's privacy officers must not read notes sealed to this organization.
@@ -136,7 +137,7 @@ async def read_note(call: Call) -> web.Response:
         if not is_ours or chain.state.get(NOTE.key(patient, digest)) is None:
             return None
         try:
-            raw = chain.attachments.read(digest)
+            raw = contents.raw(digest)
             try:
                 return open_note(raw, chain_id, patient, chain.wallet.keyring())
             except NotARecipient:
@@ -145,7 +146,6 @@ async def read_note(call: Call) -> web.Response:
         except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
-    await chain.obtain([digest])
     text = await call.backend.in_thread(opened)
     return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 

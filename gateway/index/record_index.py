@@ -123,7 +123,6 @@ class RecordIndex:
         self._chain = chain
         self._vault = vault
         self._keyring = keyring
-        self._contents = Contents(chain.attachments, chain.network.chain_id)
         self._database = vault.database
         self.persons = Persons(self._database, chain.owner)
         # Rows depend on HL7's search parameters, and have local dates and permission groups.
@@ -357,10 +356,10 @@ class RecordIndex:
             wanted, outdated = await self._chain.in_thread(partial(self._select, part, force=force))
             if wanted or outdated:
                 hashes = ciphertexts(entry for _, entry in wanted)
-                await self._chain.obtain(hashes, required=False)
-                with self._chain.reading(hashes):
+                contents = await self._chain.obtain(hashes, required=False)
+                with contents.reading():
                     await self._chain.in_thread(
-                        partial(self._open_and_add, wanted, outdated, height)
+                        partial(self._open_and_add, contents, wanted, outdated, height)
                     )
 
     async def rebuild(self) -> int:
@@ -393,7 +392,11 @@ class RecordIndex:
         return key
 
     def _open_and_add(
-        self, records: Sequence[tuple[bytes, RecordEntry]], outdated: Sequence[bytes], height: int
+        self,
+        contents: Contents,
+        records: Sequence[tuple[bytes, RecordEntry]],
+        outdated: Sequence[bytes],
+        height: int,
     ) -> None:
         items: list[IndexItem] = []
         size, key_of = 0, cache(self.key_of)
@@ -405,7 +408,7 @@ class RecordIndex:
             if key is None:
                 continue
             try:
-                content, _ = self._contents.open(Sealed(record, entry, key))
+                content, _ = contents.open(Sealed(record, entry, key))
             except Unavailable as unavailable:
                 raise Busy(unavailable.code, unavailable.cause) from None
             except ReadError as error:

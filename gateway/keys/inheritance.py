@@ -136,7 +136,7 @@ class Inheritance(BlockConsumer):
 
     def _read(self, digest: bytes) -> bytes:
         try:
-            return self._chain.attachments.read(digest)
+            return self._chain.sealed_key(digest)
         except (AttachmentMissing, AttachmentDamaged):
             raise Busy(
                 "attachment.missing", "this node has not downloaded a sealed key yet"

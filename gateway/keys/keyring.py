@@ -50,10 +50,9 @@ class Keyring:
         """Returns whether the attachment with the sealed copies of the category key `name` is
         downloaded, erased or unknown. Otherwise, `find` may return None now and succeed later.
         Blocking."""
-        chain = self._chain
         place = (name.owner, name.category, name.author, name.epoch)
-        epoch, attachments = patient_queries.epoch(chain.state, *place), chain.attachments
-        return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
+        epoch = patient_queries.epoch(self._chain.state, *place)
+        return epoch is None or self._chain.is_fetched(epoch.seals)
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
         """Returns who the category key `name` was first sealed to, or None if unknown. Blocking."""
@@ -63,7 +62,7 @@ class Keyring:
         if epoch is None:
             return None
         try:
-            seals = SEALS.decode(self._chain.attachments.read(epoch.seals))
+            seals = SEALS.decode(self._chain.sealed_key(epoch.seals))
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged, InvalidMessage):
             return None
         return frozenset(each.recipient for each in seals.seals)
@@ -120,7 +119,7 @@ class Keyring:
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:
-            seals = self._chain.attachments.read(digest)
+            seals = self._chain.sealed_key(digest)
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
             return None
         try:

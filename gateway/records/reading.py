@@ -132,7 +132,6 @@ class AuditedReader:
         self.access_logger = AccessLogger(chain, commit_s)
         self._recent = FairTable[bytes, Hashable, _Recent](RECENT_MAX)
         """Each reader's latest accesses, by their digest and by each owner or group and purpose."""
-        self._contents = Contents(chain.attachments, chain.network.chain_id)
         local_log.follow(self._committed_local_log())
 
     # Access decisions. These decrypt nothing, so they are not logged.
@@ -350,7 +349,7 @@ class AuditedReader:
             chunk: dict[Listed, ReadPlan | None] = {}
             size = 0
             for line, plan in zip(listed, plans, strict=False):
-                size += 0 if plan is None else self._contents.size(plan.entry)
+                size += 0 if plan is None else self._chain.content_size(plan.entry)
                 if size > STREAM_CHUNK_BYTES and chunk:
                     break
                 chunk[line] = plan
@@ -379,7 +378,7 @@ class AuditedReader:
         )
         if isinstance(permitted, ReadError):
             raise permitted
-        await self._chain.obtain(ciphertexts([permitted.plan.entry]))
+        contents = await self._chain.obtain(ciphertexts([permitted.plan.entry]))
         name = name_of(record, permitted.plan.entry)
         (key,) = (await self._awaited_keys.keys([_wanted(permitted)])).values()
         if isinstance(key, ReadError):
@@ -387,13 +386,13 @@ class AuditedReader:
         sealed = Sealed(record, permitted.plan.entry, key)
         access, transaction = _access_ids(permitted.logged)
         return OpenedStream(
-            record, permitted.plan.entry, name, self._chunks(sealed), access, transaction
+            record, permitted.plan.entry, name, self._chunks(contents, sealed), access, transaction
         )
 
-    async def _chunks(self, sealed: Sealed) -> AsyncIterator[bytes]:
-        chunks = self._contents.chunks(sealed)
+    async def _chunks(self, contents: Contents, sealed: Sealed) -> AsyncIterator[bytes]:
+        chunks = contents.chunks(sealed)
         while True:
-            with self._chain.reading([sealed.content.ciphertext]):
+            with contents.reading():
                 plaintext = await self._chain.in_thread(lambda: _join_chunks(chunks))
             if not plaintext:
                 return
@@ -414,7 +413,7 @@ class AuditedReader:
         is_limited: bool = True,
     ) -> T:
         hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
-        await self._chain.obtain(hashes, required=False)
+        contents = await self._chain.obtain(hashes, required=False)
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
@@ -424,18 +423,21 @@ class AuditedReader:
             pairs = zip(logged, limited, strict=True)
             fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
             return use(
-                [it if isinstance(it, ReadError) else self._decrypt(it, keys) for it in fitting]
+                [
+                    it if isinstance(it, ReadError) else self._decrypt(contents, it, keys)
+                    for it in fitting
+                ]
             )
 
         def finish_if_possible() -> list[T]:
             keys = self._awaited_keys.at_hand(each.name for each in wanted)
             return [finish(keys)] if all(each.name in keys for each in wanted) else []
 
-        with self._chain.reading(hashes):
+        with contents.reading():
             if finished := await self._chain.in_thread(finish_if_possible):
                 return finished[0]
         granted = await self._awaited_keys.keys(wanted)
-        with self._chain.reading(hashes):
+        with contents.reading():
             return await self._chain.in_thread(lambda: finish(granted))
 
     def _apply_size_limit(
@@ -446,7 +448,7 @@ class AuditedReader:
         remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
-            size = self._contents.size(plan.entry) if isinstance(plan, ReadPlan) else 0
+            size = self._chain.content_size(plan.entry) if isinstance(plan, ReadPlan) else 0
             if size > remaining:  # Not counted, so one huge record cannot hide those after it.
                 fitting.append(TooLarge())
             else:
@@ -455,7 +457,10 @@ class AuditedReader:
         return fitting
 
     def _decrypt(
-        self, permitted: _Permitted, keys: Mapping[CategoryName, CategoryKey | ReadError]
+        self,
+        contents: Contents,
+        permitted: _Permitted,
+        keys: Mapping[CategoryName, CategoryKey | ReadError],
     ) -> _Outcome:
         plan = permitted.plan
         name = name_of(plan.record, plan.entry)
@@ -463,7 +468,7 @@ class AuditedReader:
         if isinstance(key, ReadError):
             return key
         try:
-            parts = self._contents.open(Sealed(plan.record, plan.entry, key))
+            parts = contents.open(Sealed(plan.record, plan.entry, key))
         except ReadError as error:
             return error
         return Opened(plan.record, plan.entry, name, *parts, *_access_ids(permitted.logged))

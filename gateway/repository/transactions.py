@@ -14,7 +14,6 @@ from typing import Final
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
-from gateway.core.contents import Contents
 from gateway.core.errors import Denied, Erased
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
@@ -259,7 +258,7 @@ class Transaction:
         may_compare = (
             caller.may("r", update.step.type) or stored.actor == caller.requester.principal
         )
-        size = Contents(chain.attachments, chain.network.chain_id).size(stored)
+        size = chain.content_size(stored)
         is_alike = not update.moves and size == sealed_size(len(update.content))
         return replace(update, may_be_unchanged=may_compare and is_alike)
 

@@ -126,8 +126,6 @@ class Hospital:
         without_chain = SimpleNamespace(
             member=_OURS,
             owner=organization_owner(_OURS),
-            network=SimpleNamespace(chain_id="bench"),
-            attachments=None,
             snapshot=lambda: nullcontext(DecodedState(self._state)),
             tip=lambda: SimpleNamespace(height=0, timestamp_ms=NOW_MS),
             next_block_ms=lambda: NOW_MS,

@@ -1,13 +1,17 @@
-"""Tests that the chain commits a transaction or reports why it could not."""
+"""Tests `Chain`, through which the gateway reads from its node and commits transactions."""
 
 import asyncio
+import re
 from hashlib import sha256
+from pathlib import Path
 
 import pytest
 
 from chain.errors import InvalidMessage, Rejected
 from client.wallets.wallet import card, new_wallet
 from gateway.core.chain import VALIDITY_MS, NoQuorum
+from gateway.core.contents import Sealed
+from ledger import queries
 from node.backend import Busy
 from tests.gateway.harness import DAY_MS, Harness
 from tests.support.waiting import async_until
@@ -133,3 +137,34 @@ async def test_distinguishes_an_invalid_transaction_from_a_busy_node(harness: Ha
     harness.solo.busy = Busy("mempool.full", "the mempool is full")
     with pytest.raises(Busy):
         await harness.a.chain.commit(builder)
+
+
+async def test_only_an_obtained_attachment_can_be_read(harness: Harness) -> None:
+    (record,) = await harness.register(b"{}")
+    entry = queries.record(harness.a.chain.state, record)
+    assert entry is not None
+    assert harness.general is not None
+    sealed = Sealed(record, entry, harness.general)
+    digest = sealed.content.ciphertext
+    assert (await harness.a.chain.obtain([digest])).open(sealed)[0] == b"{}"
+    other = await harness.a.chain.obtain([bytes(32)])
+    for read in (
+        lambda: other.open(sealed),
+        lambda: next(other.chunks(sealed)),
+        lambda: other.raw(digest),
+    ):
+        with pytest.raises(AssertionError, match="must be obtained"):
+            read()
+
+
+def test_only_core_reaches_the_node() -> None:
+    """A handler may use its call's backend only for threads, and the node's name and version."""
+    gateway = Path(__file__).parents[2] / "gateway"
+    stores = r"backend\.(store|attachments)|\bContents\(|\b(Attachment|Ledger)Store\b|: Store\b"
+    backend = r"(?<!from node)\._?backend\b(?!\.(in_thread|me|version)\b)|: (Node)?Backend\b"
+    found = []
+    for path in set(gateway.rglob("*.py")) - set(gateway.glob("core/*.py")):
+        # The modules at the top assemble the gateway, so they pass the backend on.
+        banned = stores if path.parent == gateway else f"{stores}|{backend}"
+        found += [(path, each[0]) for each in re.finditer(banned, path.read_text())]
+    assert found == [], "use Chain instead"

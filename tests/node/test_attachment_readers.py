@@ -1,28 +1,17 @@
-"""Every reader of a record's ciphertext obtains it first, because a node may not store it."""
+"""Every reader of a record's ciphertext obtains it first, because a node may not store it.
+
+In the gateway, `Chain` guarantees this.
+"""
 
 import ast
 from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-READS = {"read", "read_range", "stream", "open", "open_event", "chunks"}
-SOURCES = {"attachments", "store", "contents"}
-"""The names under which code holds an `AttachmentStore` or `Contents`."""
-KEPT = "every node keeps keys and events, and this reader retries while they are awaited"
+READS = {"read", "read_range", "stream", "open"}
+SOURCES = {"attachments", "store"}
+"""The names under which code holds an `AttachmentStore`."""
 OBTAINED_BY = {
-    "gateway/epcis/service/event_documents.py:_open": KEPT,
-    "gateway/epcis/service/product_keys.py:_open": KEPT,
-    "gateway/http/recalls.py:read_recall_note": ("read_recall_note",),
-    "gateway/http/records.py:read_note": ("read_note",),
-    "gateway/keys/inheritance.py:_read": KEPT,
-    "gateway/keys/keyring.py:_open": KEPT,
-    "gateway/keys/keyring.py:recipients": KEPT,
-    "gateway/core/contents.py:_read": "the callers of Contents are listed here",
-    "gateway/core/contents.py:chunks": "the callers of Contents are listed here",
-    "gateway/records/reading.py:_chunks": ("stream",),
-    "gateway/records/reading.py:_decrypt": ("_open",),
-    "gateway/index/record_index.py:_open_and_add": ("index",),
-    "gateway/hl7v2/unlogged.py:read_unlogged": ("read_unlogged",),
     "node/api/routes/attachments.py:_open": ("get_attachment",),
     "node/api/routes/records.py:_sealed_content": ("_with_content",),
     "node/network/replication.py:_read_response": "peers get only what this node stores",
@@ -61,8 +50,7 @@ def reads(function: Function) -> bool:
 def test_every_reader_of_attachments_obtains_them_first() -> None:
     modules = {
         str(path.relative_to(ROOT)): list(functions(path.read_text()))
-        for package in ("node", "gateway")
-        for path in (ROOT / package).rglob("*.py")
+        for path in (ROOT / "node").rglob("*.py")
     }
     found = {f"{path}:{it.name}" for path, each in modules.items() for it in each if reads(it)}
     assert found == set(OBTAINED_BY), "await Backend.obtain before the read, and list the reader"

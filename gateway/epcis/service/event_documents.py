@@ -64,7 +64,6 @@ class EventDocuments:
     def __init__(self, chain: Chain, keyring: Keyring) -> None:
         self._chain = chain
         self._keyring = keyring
-        self._contents = Contents(chain.attachments, chain.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
         """Returns the sequence numbers of the `committed` events that this node has. Blocking."""
@@ -90,14 +89,18 @@ class EventDocuments:
             if key is not None or is_here:
                 keys[name] = key
 
+        contents = self._chain.event_contents(filter(None, entries.values()))
+
         def opened() -> Iterator[Opened | Missing]:
             for number, entry in entries.items():
                 if entry is None or (name := document_name(entry)) not in keys:
                     yield Missing(number)
-                elif (key := keys[name]) is not None and (one := self._open(number, entry, key)):
+                elif (key := keys[name]) is not None and (
+                    one := _open(contents, number, entry, key)
+                ):
                     yield one
 
-        with self._chain.reading(it.content.ciphertext for it in entries.values() if it):
+        with contents.reading():
             return await self._chain.in_thread(lambda: use(opened()))
 
     def _entries(
@@ -119,15 +122,18 @@ class EventDocuments:
             )
             return None
 
-    def _open(self, number: int, entry: EventEntry, key: CategoryKey) -> Opened | Missing | None:
-        try:
-            raw = self._contents.open_event(entry, key, EVENT_BYTES_MAX)
-            event = parse(raw)
-        except (Unavailable, Busy):
-            return Missing(number)
-        except (ReadError, InvalidMessage) as error:
-            _LOG.info("cannot read an event: %s", error.code)
-            return None
-        if isinstance(event, dict) and isinstance(event.get("type"), str):
-            return Opened(number, entry, key, raw, event)
+
+def _open(
+    contents: Contents, number: int, entry: EventEntry, key: CategoryKey
+) -> Opened | Missing | None:
+    try:
+        raw = contents.open_event(entry, key, EVENT_BYTES_MAX)
+        event = parse(raw)
+    except (Unavailable, Busy):
+        return Missing(number)
+    except (ReadError, InvalidMessage) as error:
+        _LOG.info("cannot read an event: %s", error.code)
         return None
+    if isinstance(event, dict) and isinstance(event.get("type"), str):
+        return Opened(number, entry, key, raw, event)
+    return None

@@ -87,7 +87,7 @@ class ProductKeys:
 
     def _open(self, gtin: str, digest: bytes) -> bytes | None:
         try:
-            attachment = self._chain.attachments.read(digest)
+            attachment = self._chain.sealed_key(digest)
         except AttachmentMissing:
             raise Busy(
                 "product.key_missing", "this node has not yet downloaded the key of a product"

@@ -195,9 +195,7 @@ async def _upload(
     sealer = ContentSealer(content_size, data_key, key, chain.random)
     size = sealed_size(content_size)
     try:
-        writer = await context.in_thread(
-            lambda: chain.attachments.writer(None, size, chain.account)
-        )
+        writer = await context.in_thread(lambda: chain.attachment_writer(None, size, chain.account))
     except QuotaExceeded:
         raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
     try:

@@ -50,7 +50,7 @@ async def test_each_reader_declares_the_objects_that_it_may_wait_for(
 
     store.read_object = read_object
     store.mark_moved(digest, len(content))
-    monkeypatch.setattr(harness.a.gateway.chain, "reading", reading)
+    monkeypatch.setattr(harness.a.solo, "reading", reading)
     undeclared = []
     paths = (
         f"/CarePlan/{record}",

@@ -1,6 +1,7 @@
 """Tests that plaintext is returned only with permission and only after the access is logged."""
 
 import asyncio
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -8,6 +9,7 @@ from client.builder import Provision
 from client.crypto.category import seal_category_key
 from client.crypto.content import content_id_of, seal_content
 from client.wallets.wallet import recipient
+from gateway.core.contents import Contents
 from gateway.core.errors import (
     Denied,
     Erased,
@@ -75,19 +77,19 @@ async def test_unsafe_narrative_from_an_author_is_not_displayed(
 
 
 @pytest.mark.guarantee("P4", "C6")
-async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harness) -> None:
+async def test_nothing_is_decrypted_before_the_access_is_committed(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (record,) = await harness.register(TEXT)
     harness.solo.autocommit = False
-    opened = []
-    contents = harness.a.reader._contents
-    decrypt = contents.open
-    contents.open = lambda it: opened.append(it) or decrypt(it)  # type: ignore[method-assign]
+    decrypt = create_autospec(Contents.open, side_effect=Contents.open)
+    monkeypatch.setattr(Contents, "open", decrypt)
     opening = asyncio.create_task(harness.a.reader.open(harness.a.requester(), [record]))
     await async_until(lambda: bool(harness.solo._pool))
-    assert not opened
+    assert not decrypt.called
     harness.solo.commit()
     (read,) = await opening
-    assert len(opened) == 1
+    assert decrypt.call_count == 1
     # Only a reader that really waited for the commit can know the access ID.
     assert [patient_queries.access(harness.solo.store.state, read.access or b"")] == list(
         harness.accesses()

@@ -46,7 +46,7 @@ async def test_every_read_answers_503_until_the_content_can_be_fetched(
             f"/Provenance?patient={liz.hex()}",
         )
         with monkeypatch.context() as patch:
-            patch.setattr(harness.b.gateway.chain, "obtain", obtain)
+            patch.setattr(harness.b.solo, "obtain", obtain)
             statuses = {each: (await harness.b.get(each)).status for each in paths}
         assert statuses == dict.fromkeys(paths, 503)
         assert {(await harness.b.get(each)).status for each in paths} == {200}
@@ -68,7 +68,7 @@ async def test_size_limit_holds_if_the_size_was_understated_or_unknown(
 
         monkeypatch.setattr(store, absence, 1)
         monkeypatch.setattr(store, "size", lambda _: 1)
-        monkeypatch.setattr(harness.b.gateway.chain, "obtain", obtain)
+        monkeypatch.setattr(harness.b.solo, "obtain", obtain)
         monkeypatch.setattr("gateway.records.reading.WHOLE_BYTES_MAX", 100)
         reply = await harness.b.get(f"/Observation/{created.document['id']}")
         assert b"read.too_large" in reply.body
