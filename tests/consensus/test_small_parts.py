@@ -27,7 +27,16 @@ from consensus.messages import (
 )
 from consensus.relay import RELAYED_MESSAGES_MAX, RelayTable
 from consensus.timing import Backoff, Timing
-from tests.consensus.builders import block_on, genesis_tip, nested, new_view, seal, validators_of
+from tests.consensus.builders import (
+    block_on,
+    genesis_tip,
+    nested,
+    new_view,
+    prepares,
+    seal,
+    validators_of,
+)
+from tests.consensus.driver import Driver
 
 X, Y = b"x" * 32, b"y" * 32
 
@@ -357,3 +366,16 @@ class TestCensorship:
         watch.unwatch(b"0")
         watch.watch(held(b"next", member="greedy"))
         assert b"next" in watch
+
+
+def test_validator_that_sends_many_blocks_cannot_fill_the_candidates() -> None:
+    driver = Driver("b", 4)
+    for view in range(1, 200, 4):  # The views in which this replica is the primary.
+        block = driver.block("a", b"%d" % view)
+        driver.propose_by("a", block)
+        votes = prepares(1, 0, block.header.hash, *"acd")
+        driver.hear(
+            "a", ViewChange(1, view, PreparedCertificate(0, block.header.hash, votes)), block
+        )
+        (table,) = (each for each in driver.replica.usage() if each.name == "candidate blocks")
+        assert 0 < table.used <= table.limit

@@ -22,7 +22,7 @@ from node.health.condition import (
     common_offset,
     reasons,
 )
-from node.health.observations import ATTACHMENT_GRACE_S, Observations
+from node.health.observations import ATTACHMENT_GRACE_S, RECENT_ATTACHMENTS_MAX, Observations
 from node.health.warnings import WARNING_CODES, NodeWarning
 from tests.node import cluster as clusters
 from tests.node.cluster import NAMES, Cluster, cluster
@@ -188,6 +188,12 @@ class TestObservations:
         awaited.remove(b"a")
         assert observed.late(1, awaited.__contains__, 101.0) == 0
         assert observed.late(1, awaited.__contains__, 101.0 + ATTACHMENT_GRACE_S) == 1
+
+    def test_attachments_in_transit_are_bounded(self) -> None:
+        observed = Observations(0.0)
+        awaited = [each.to_bytes(32) for each in range(RECENT_ATTACHMENTS_MAX + 3)]
+        observed.decided(1, b"x", awaited, 100.0)
+        assert observed.late(len(awaited), lambda _: True, 100.0) == 3
 
     def test_observer_stays_ready_while_it_fetches_a_full_block(self) -> None:
         observed, awaited = Observations(0.0), [each.to_bytes(32) for each in range(5_000)]

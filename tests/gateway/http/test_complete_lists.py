@@ -322,3 +322,17 @@ async def test_other_references_to_a_patient_follow_a_merge(harness: Harness) ->
     await change(harness, PatientSeparate, old, new, ())
     for path in (paths[0], *paths[4:6]):
         assert not (await harness.a.get(path)).resources, path
+
+
+@pytest.mark.parametrize("limit", ["OWNERS_MAX", "NOTED_MAX"])
+async def test_searches_stay_complete_when_they_fill_the_inventory(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(f"gateway.index.inventory.{limit}", 1)
+    patients = [await write(harness, patient(name)) for name in ("Ames", "Bell", "Cole", "Dunn")]
+    for total in (1, 2):
+        for each in patients:
+            await write(harness, observation(each))
+            assert (await harness.a.get(f"/Observation?patient={each}")).document["total"] == total
+    # The limit applies before the latest patient is added.
+    assert len(harness.a.gateway.record_index.inventory._owners) == 2

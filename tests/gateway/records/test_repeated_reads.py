@@ -287,3 +287,20 @@ async def test_blocked_service_cannot_repeat_reads(harness: Harness) -> None:
     assert (await harness.finish(builder)).ok
     with pytest.raises(Unavailable):
         await blocks_for(harness, records[0])
+
+
+async def test_reader_who_fills_the_table_of_recent_reads_evicts_only_their_own(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gateway.records.reading.RECENT_MAX", 8)
+    restart(harness)
+    records, _ = await chart(harness)
+    keys = [await harness.open_category() for _ in range(4)]
+    others = [await harness.put(TEXT, key) for key in keys]
+    await harness.grant(standing=tuple(keys))
+    await blocks_for(harness, records[0])
+    greedy = Requester(harness.b.chain.wallet.principal, "TREAT")
+    for record in others:
+        await blocks_for(harness, record, greedy)
+    assert await blocks_for(harness, others[0], greedy) == 1
+    assert await blocks_for(harness, records[1]) == 0

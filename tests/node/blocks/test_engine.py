@@ -22,7 +22,7 @@ from consensus.messages import (
     Status,
     ViewChange,
 )
-from node.blocks.engine import PacketReceived
+from node.blocks.engine import VALIDATED_BLOCKS_MAX, BlockValidated, PacketReceived
 from node.blocks.mempool import Mempool
 from p2p.limits import CONSENSUS_FRAME_BYTES_MAX
 from simulator.cluster import Violation
@@ -154,3 +154,16 @@ def test_block_that_changes_no_principal_does_not_scan_the_mempool(
         executed = one.executed()
         monkeypatch.setattr(Mempool, "__iter__", lambda _: pytest.fail("The mempool was scanned."))
         one.result(one.node.proposals.drop_without_valid_key(executed))
+
+
+def test_block_commits_after_other_proposals_have_evicted_its_execution() -> None:
+    with LoneValidator() as one:
+        proposals = [one.executed(one.transaction()) for _ in range(VALIDATED_BLOCKS_MAX + 1)]
+        for each in proposals:
+            one.node.engine.offer(BlockValidated(each.block_hash, each))
+        one.settle()
+        assert list(one.node.engine._executed) == [each.block_hash for each in proposals[1:]]
+        block = proposals[0].block
+        one.send_decided(block, one.certificate(block), "a")
+        one.settle()
+        assert one.node.engine.tip.hash == block.header.hash
