@@ -11,16 +11,14 @@ import os
 import shutil
 import struct
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
 from itertools import takewhile
 from pathlib import Path
 from threading import Lock
-from typing import Any, BinaryIO, Final, Literal
+from typing import Any, BinaryIO, Final, Literal, Self
 
 import plyvel
 
 from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
-from storage.protocols import KeyValueReader
 
 Compression = Literal["snappy"] | None
 """LevelDB's compression setting. It is off by default, as hashes and ciphertext do not shrink."""
@@ -140,11 +138,9 @@ class LevelKeyValues:
     def _open_log(self) -> BinaryIO:
         return max(self.path.glob("[0-9]*.log"), key=lambda path: int(path.stem)).open("rb")
 
-    @contextmanager
-    def snapshot(self) -> Iterator[KeyValueReader]:
-        """Yields a consistent snapshot and releases it afterward."""
-        with self._database.snapshot() as frozen:
-            yield _Reader(self.path, frozen)
+    def snapshot(self) -> "_Reader":
+        """Returns a consistent snapshot, as a context manager that releases it."""
+        return _Reader(self.path, self._database.snapshot())
 
     def close(self) -> None:
         """Closes the database and releases its lock."""
@@ -161,6 +157,13 @@ class _Reader:
         self._path = path
         self._get = source.get
         self._iterator = source.iterator
+        self._close = source.close
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close()
 
     def get(self, key: bytes) -> bytes | None:
         try:

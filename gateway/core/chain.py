@@ -25,7 +25,7 @@ from ledger.ids import organization_owner
 from ledger.prepare import prepare
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordEntry
-from ledger.state import DecodedState, decoded
+from ledger.state import DecodedState
 from node.api.routes.supply import actions_of
 from node.backend import Backend, Busy, Committed, is_current
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
@@ -203,8 +203,8 @@ class Chain:
     def may_send(self) -> bool:
         """Returns whether the ledger accepts this gateway's transactions: its signing key is valid
         and it is not suspended. Blocking."""
-        state, service = decoded(self.state), self.wallet.principal
-        keys = queries.sender_keys(self.state, service, self.next_block_ms())
+        state, service = DecodedState(self.state), self.wallet.principal
+        keys = queries.sender_keys(state, service, self.next_block_ms())
         is_valid = self.wallet.signing_key.public in keys
         return is_valid and not is_suspended(state, Actor(service, self.member))
 
