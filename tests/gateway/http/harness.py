@@ -291,7 +291,9 @@ async def hospital(
     staff = hospitals.staff[member]
     directory, clock = path / member, WallClock(solo.clock)
     settings = GatewaySettings(directory / "patients", ("urn:hospital-a",), epcis, oidc=oidc)
-    gateway = open_gateway(directory, staff["service"], backend, clock, settings, engine)
+    gateway = await asyncio.to_thread(
+        open_gateway, directory, staff["service"], backend, clock, settings, engine
+    )
     app = make_app(
         backend,
         development=False,
