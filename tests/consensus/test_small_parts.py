@@ -373,9 +373,9 @@ def test_validator_that_sends_many_blocks_cannot_fill_the_candidates() -> None:
     for view in range(1, 200, 4):  # The views in which this replica is the primary.
         block = driver.block("a", b"%d" % view)
         driver.propose_by("a", block)
-        votes = prepares(1, 0, block.header.hash, *"acd")
+        votes = prepares(1, 0, block.header.hash, "a")  # It cannot forge a quorum.
         driver.hear(
             "a", ViewChange(1, view, PreparedCertificate(0, block.header.hash, votes)), block
         )
         (table,) = (each for each in driver.replica.usage() if each.name == "candidate blocks")
-        assert 0 < table.used <= table.limit
+        assert table.used == 1

@@ -329,7 +329,7 @@ async def test_searches_stay_complete_when_they_fill_the_inventory(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(f"gateway.index.inventory.{limit}", 1)
-    patients = [await write(harness, patient(name)) for name in ("Ames", "Bell", "Cole", "Dunn")]
+    patients = await write(harness, *map(patient, ("Ames", "Bell", "Cole", "Dunn")))
     for total in (1, 2):
         for each in patients:
             await write(harness, observation(each))
