@@ -79,9 +79,11 @@ class DatabaseProblem(Busy):
 class DamagedRow(Busy):
     """Raised when a request needs a row that cannot be decoded. Other requests keep working."""
 
+    fix = DAMAGED_ROW_FIX
+
     def __init__(self, table: str) -> None:
         cause = f"the gateway cannot decode a row of its table {table}"
-        super().__init__("gateway.damaged_row", f"{cause}: {DAMAGED_ROW_FIX}", retry_after_s=60)
+        super().__init__("gateway.damaged_row", f"{cause}: {self.fix}", retry_after_s=60)
 
 
 class TooCostly(MedlockError):  # noqa: N818 - names the condition
