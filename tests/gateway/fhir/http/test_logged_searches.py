@@ -282,7 +282,7 @@ async def test_repeated_search_relies_on_its_entry_only_while_the_node_is_curren
     assert (await harness.b.get(count)).document["total"] == 1
     assert len(patient_queries.accesses_of(state, liz, 99)) > before, "the ledger decides"
     monkeypatch.undo()
-    monkeypatch.setattr(harness.b.gateway.chain, "can_commit", lambda: False)
+    monkeypatch.setattr(harness.b.solo, "is_ready", False)
     assert (await harness.b.get(count)).reason == "network.no_quorum"
 
 
@@ -297,7 +297,7 @@ async def test_records_whose_access_cannot_be_logged_are_not_searched(
     count = f"/Observation?patient={liz.hex()}&_summary=count"
     assert (await harness.b.get(count, who=who)).document["total"] == 2
     later(harness)
-    monkeypatch.setattr(harness.b.gateway.chain, "can_commit", lambda: False)
+    monkeypatch.setattr(harness.b.solo, "is_ready", False)
     reply = await harness.b.get(count, who=who)
     assert reply.document["total"] == 1, "the hospital's own record goes to the local log"
     assert b"search.incomplete" in reply.body
