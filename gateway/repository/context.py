@@ -191,9 +191,9 @@ class Context:
             self.requester, sorted(ids), self.store.record_index.inventory.covering
         )
         self.omitted.keep_opened(failed.items())
-        return (
-            self if self.searchable is None and not failed else replace(self, logged_groups=groups)
-        )
+        if self.searchable is None and not failed:
+            return self
+        return replace(self, logged_groups=groups)
 
     async def confirm_consents(self) -> None:
         """Checks that this node is up to date, before a search that logs no access. Logging one
@@ -231,10 +231,9 @@ class Context:
         key = self.caller.idempotency_key
         if key is None:
             return self.store.chain.random
-        parts = (self.requester.principal.hex(), key, owner.hex())
-        named = ascii(parts).encode() + canonical(
-            entry.identity or [str(entry.index), entry.resource]
-        )
+        position = None if entry.identity else entry.index
+        parts = (self.requester.principal.hex(), key, position, owner.hex())
+        named = ascii(parts).encode() + canonical(entry.identity or entry.resource)
         return seeded(hmac.digest(self.store.vault.derive_for_ids(b"repeats"), named, "sha256"))
 
     def may_read(self, record: bytes) -> bool:
