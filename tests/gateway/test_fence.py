@@ -29,6 +29,7 @@ from node.blocks.admission import Offered
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, merge, open_ward, oru, pid
 from tests.gateway.http.harness import SECRET, hospital, observation, patient
+from tests.node.api.solo import Solo
 from tests.support.waiting import async_until
 
 DOCTOR = {"resourceType": "Practitioner", "identifier": [{"system": "urn:staff", "value": "7"}]}
@@ -41,6 +42,12 @@ Send = Callable[[], Awaitable[bool]]
 async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
     async with open_ward(hospitals, tmp_path) as ward:
         yield ward
+
+
+def gossip(node: Solo, offered: Offered) -> bytes:
+    """Puts a transaction into the mempool, even if the ledger will reject it. Returns its ID."""
+    (admitted,) = node._admission.admit([offered], node.genesis.parameters, strict=False)
+    return node._take(admitted)
 
 
 @dataclass
@@ -87,11 +94,8 @@ class Delay:
             assert not await send()
 
     def arrive(self) -> None:
-        """Makes the transaction the first of the next block. This node's state, like that of a node
-        that has lost its last blocks, does not show it until then."""
-        node = self.ward.harness.solo
-        (admitted,) = node._admission.admit([self.held], node.genesis.parameters, strict=False)
-        node._take(admitted)
+        """Makes the transaction the first of the next block."""
+        gossip(self.ward.harness.solo, self.held)
 
     def commit(self) -> None:
         self.arrive()
@@ -196,13 +200,36 @@ async def lose(ward: Ward, what: str) -> None:
 
     if what == "database":
         await ward.restart(meanwhile=delete_database)
-    elif what != "response":
+    elif what in {"process", "folder"}:
         await ward.restart(lose_database=what == "folder")
+
+
+async def lose_chain(ward: Ward) -> None:
+    """Restarts hospital A with only its keys. The node takes its empty chain for the current one,
+    and gets the missing blocks only after it has sent a transaction."""
+    harness, peer = ward.harness, ward.harness.solo
+    height = peer.commit()
+    (folder := ward.path / "empty").mkdir()
+    node = harness.solo = Solo(harness.hospitals, folder, peer.clock)
+    ward.running.callback(node.close)
+
+    async def submit(raw: bytes, attachments: Sequence[bytes]) -> bytes:
+        while ward.height < height:
+            for each in peer.store.block(ward.height + 1).transactions:
+                named = BODY.decode(SIGNED.decode(each).body).attachments
+                gossip(node, Offered(each, [peer.attachments.read(it.hash) for it in named]))
+            node.commit()
+        transaction = gossip(node, Offered(raw, attachments))
+        node.commit()
+        return transaction
+
+    node.submit = submit
+    await ward.restart(lose_database=True)
 
 
 def cases() -> Iterator[Any]:
     """Yields all combinations. Without `long` tests, each write and each fault still occurs."""
-    faults = ("response", "process", "database", "folder", "canceled", "concurrent")
+    faults = ("response", "process", "database", "folder", "chain", "canceled", "concurrent")
     for write, fault, arrival in product(WRITES, faults, ("before", "during", "after")):
         is_usual = write == "numbered Patient" or (fault, arrival) == ("folder", "during")
         yield pytest.param(write, fault, arrival, marks=() if is_usual else pytest.mark.long)
@@ -235,6 +262,8 @@ async def test_repeated_write_is_stored_once(
             delay.commit()
         elif arrival == "during":
             delay.arrive()
+        if fault == "chain":
+            await lose_chain(ward)
         delay.timeout.set()
         assert all(await asyncio.gather(*repeats or [send()]))
         await asyncio.wait([first])

@@ -339,6 +339,7 @@ async def test_old_message_that_registered_an_erased_patient_leaves_no_trace(
         await ward.accept(admission)
     await erase(ward, *await ward.people("Patient"))
     await ward.restart(lose_database=True)
+    await ward.harness.a.gateway.fence.token()  # A new token takes a block of its own.
     before = ward.height
     await ward.accept(admission)
     with ward.harness.a.gateway.database.reading() as rows:
@@ -439,6 +440,7 @@ async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
 @pytest.mark.threads
 async def test_transaction_that_commits_after_a_restart_is_not_doubled(ward: Ward) -> None:
     solo, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
+    await ward.harness.a.gateway.fence.token()  # The first token takes a block of its own.
     await ward.harness.settled()
     solo.autocommit, submitted = False, len(solo.groups)
     first = asyncio.create_task(ward.send(admission))
@@ -642,6 +644,7 @@ async def test_two_senders_register_one_number_as_the_quorum_is_lost(
     ward: Ward, monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
     node, sent = ward.harness.a.solo, (adt("A01", 1, pid(), "V1"), oru(2, pid(), "O1", K="1"))
+    await ward.harness.a.gateway.fence.token()  # The first token takes a block of its own.
     await ward.harness.settled()
     node.autocommit = first == "committed"
     with monkeypatch.context() as patch:
@@ -659,6 +662,7 @@ async def test_two_senders_register_one_number_as_the_quorum_is_lost(
 
 async def test_restart_during_a_lost_quorum_registers_a_number_once(ward: Ward) -> None:
     node, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
+    await ward.harness.a.gateway.fence.token()  # The first token takes a block of its own.
     await ward.harness.settled()
     node.autocommit = False
     with pytest.MonkeyPatch.context() as patch:
