@@ -9,6 +9,7 @@ from gateway.core import follower
 from gateway.core.follower import FollowedBlock
 from gateway.database import Database
 from gateway.keys import expiry
+from gateway.records.writing import Destination, Draft
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.schema.care import EmergencyClose, EmergencyOpen, EmergencyReview
@@ -288,25 +289,28 @@ async def test_write_rotates_a_key_whose_reader_lost_access(
     assert harness.name(again.outcome).epoch == 1, "the key is rotated only once"
 
 
-async def test_write_is_encrypted_again_after_a_concurrent_revocation(consumers: Consumers) -> None:
+async def test_write_is_encrypted_again_after_a_concurrent_revocation(
+    consumers: Consumers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The epoch ends between choosing the key and committing the block."""
     harness = consumers.harness
     await harness.register(TEXT)
     consent = await harness.grant()
-    keys = consumers.key_rotator.ready
-    tries = 0
+    chain, destination = harness.a.chain, Destination(harness.anna.principal)
+    send, epochs = chain.send, []
 
-    async def overtaken(names: list[CategoryName]) -> object:
-        nonlocal tries
-        tries += 1
-        chosen = await keys(names)
-        if tries == 1:
-            assert (await harness.submit(harness.anna, ConsentRevoke(consent))).ok
-        return chosen
+    async def overtaken(*arguments: object) -> object:
+        monkeypatch.setattr(chain, "send", send)
+        assert (await harness.submit(harness.anna, ConsentRevoke(consent))).ok
+        return await send(*arguments)
 
-    consumers.key_rotator.ready = overtaken  # type: ignore[method-assign,assignment]
-    written = await consumers.writer.put(harness.anna.principal, TEXT)
-    assert tries == 2
+    def compose(draft: Draft) -> bytes:
+        epochs.append(draft.key(destination).name.epoch)
+        return draft.put(destination, TEXT)
+
+    monkeypatch.setattr(chain, "send", overtaken)
+    written = await consumers.writer.write([destination], compose)
+    assert epochs == [0, 1]
     assert harness.name(written.outcome).epoch == 1
 
 
