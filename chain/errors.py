@@ -122,5 +122,5 @@ class Rejected(MedlockError):  # noqa: N818 - names the condition
 
     kind = Kind.REJECTED
 
-    def __init__(self, code: str, field: str = "") -> None:
-        super().__init__(code, field=field)
+    def __init__(self, code: str, field: str = "", cause: str = "") -> None:
+        super().__init__(code, cause, field=field)

@@ -1,8 +1,7 @@
 """Turns EPCIS events into a transaction: encrypted documents plus the public fields that rules
 check.
 
-The module does no I/O. The caller chooses the category key for the documents, and stores it in a
-member's wallet (`client.writing.event_target`) or a gateway's vault.
+The module does no I/O. The caller chooses the category key for the documents.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -15,13 +14,12 @@ from msgspec.structs import replace
 
 from chain.codec import Record
 from chain.types import Hash
-from client.builder import BuiltTransaction, TransactionBuilder
+from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
 from client.epcis.event_hash import event_hash_id
 from client.epcis.events import Event
 from client.epcis.facts import declaration_key, parties_named, products_named
 from client.fhir_json import canonical
-from client.wallets.wallet import Wallet
 from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import EventKey
@@ -61,16 +59,6 @@ class CapturedEvent(Record, frozen=True):
     key: Hash
 
 
-@dataclass(frozen=True, slots=True)
-class CaptureSubmission:
-    """A signed transaction that captures events, and the sender's `wallet` with any category keys
-    that the transaction creates. Save the wallet once the transaction has succeeded."""
-
-    transaction: BuiltTransaction
-    events: tuple[CapturedEvent, ...]
-    wallet: Wallet
-
-
 def standalone(event: Event) -> tuple[str, bytes]:
     """Returns an event's ID and its canonical JSON, including the enclosing document's `@context`.
     A missing eventID is derived from the content (CBV 2.0 §8.9), so resending is idempotent."""
@@ -108,11 +96,12 @@ def event_key(event_id: str, key: CategoryKey) -> bytes:
 
 def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
     """Returns the ledger keys under which `event` could be stored: the one that it has if all
-    members can read it, and one for each category key in `keys`."""
+    members can read it, and one for each category key in `keys`. For an error declaration, adds
+    those of the event that it corrects."""
     event_id = event.event_id or event_hash_id(event)
     keyed_names = [event_key(event_id, each) for each in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))
-    return tuple(declaration_key(event, each) or each for each in named)
+    return (*named, *filter(None, (declaration_key(event, each) for each in named)))
 
 
 def add_event(

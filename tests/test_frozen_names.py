@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 from gateway.database import Primary
-from gateway.http.extension import extension_of
+from gateway.plugin import extension_of
 from ledger.rules import TABLES
 from node.api.server.app import ROUTES
 

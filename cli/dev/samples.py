@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Awaitable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from typing import Final
 
@@ -26,9 +27,10 @@ from cli.dev.sample_users import (
     demo_wallet,
 )
 from cli.records.bundle_submission import now_ms
-from cli.supply.capture import EventKeys, LedgerContext, add_capture
+from cli.supply.api_ledger import ApiLedger
 from client.epcis.document import parse_document
 from client.epcis.planning import CaptureOptions, plan
+from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
@@ -268,9 +270,7 @@ async def _submit(
     for action in actions:
         builder.add(action)
     if made:
-        context = LedgerContext(_PARTIES, {}, await session.api.members(), {})
-        keys = EventKeys(session.api, session.wallet, session.network, context)
-        key, _ = await keys.shared_key(builder)
+        key = await ApiLedger(session).write_key(None, builder)
         # Without an ID, every member would have to compute each event's hash.
         named = [each | {"eventID": uuid.uuid4().urn} for each in made]
         parsed = parse_document(json.dumps(events.document(named, now_ms())).encode()).events
@@ -279,5 +279,6 @@ async def _submit(
             is_given = raw["bizStep"] == "dispensing" and "quantityList" not in raw
             options = CaptureOptions(patient=PATIENT if is_given else None, no_patient=not is_given)
             for each in plan([event], options, builder.sender):
-                add_capture(builder, each, key, context)
+                facts = partial(each.action, each.parsed(), parties=_PARTIES, hidden={})
+                add_event(builder, EventToCapture(each.id, each.document, facts), key)
     await session.commit(builder)

@@ -1,6 +1,5 @@
 """`medlock supply stock`, `count` and `notice`: days of supply, stock counts, needs and offers."""
 
-import asyncio
 import csv
 import datetime as dt
 import io
@@ -13,11 +12,10 @@ import msgspec
 
 from chain.document import to_document
 from cli.output import column_table, format_time, one_line, print_document, table
-from cli.session import Invocation, Session, member_command
-from cli.supply.capture import capture_file
+from cli.session import Session, member_command
+from cli.supply.capture import capture_file, default_options
 from cli.supply.formatting import as_class, as_totals, print_goods, print_named
 from client import endpoints
-from client.epcis.planning import CaptureOptions
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
 from ledger.schema.policies import DAY_MS
@@ -113,24 +111,23 @@ def _quantity(text: str) -> tuple[int, str]:
 @click.argument("lot", type=as_class)
 @click.argument("quantity", type=_quantity)
 @member_command
-def count(invocation: Invocation, lot: str, quantity: tuple[int, str]) -> None:
+async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     """Correct your stock of a lot to the QUANTITY that you counted, such as 93 or '12.5 KGM'.
 
     Count all that you have of the lot, including packed and blocked goods. If you count less than
     the ledger shows, the difference is written off. If you count more, the difference returns to
     your stock from what you earlier wrote off, dispensed or shipped out of the consortium.
     """
-
-    async def read(session: Session) -> tuple[Any, LotHolders, str | None]:
-        return session.endpoint, await session.api.lot(lot), session.wallet.organization
-
-    endpoint, found, member = invocation.run(read)
-    event, difference = _correction(found, member, *quantity)
+    found = await session.api.lot(lot)
+    event, difference = _correction(found, session.wallet.organization, *quantity)
     done: dict[str, Any] = {"transaction": None, "height": None}
     text = "the count agrees with the ledger"
     if event is not None:
-        done = asyncio.run(capture_file(endpoint, msgspec.json.encode(event), CaptureOptions()))
+        options = await default_options(session)
+        done = await capture_file(session, msgspec.json.encode(event), options)
         change = "wrote off {}" if difference < 0 else "took {} back into stock"
+        if not options.binding:
+            change = "only recorded a difference of {} (gateway.epcis_policy)"
         text = f"{change.format(_number(abs(difference)))} at height {done['height']}"
     result = {"lot": lot, "difference": difference, **done}
     print_named(result, f"{lot}: {text}", dict(found.product_names))

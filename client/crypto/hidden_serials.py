@@ -46,12 +46,6 @@ class ProductKeys:
         attachment = await self._api.attachment(digest)
         return open_product_key(attachment, gtin, self._chain_id, self._wallet.keyring())
 
-    async def of(self, event: Event) -> dict[str, bytes]:
-        """Returns the keys, by GTIN, that are needed to hide the serial numbers in `event`. Raises
-        `NotARecipient` if one of them has not been shared with this wallet."""
-        found = {gtin: await self.key(gtin) for gtin in serials_named(event)}
-        return {gtin: secret for gtin, secret in found.items() if secret is not None}
-
     async def readable(self, event: Event) -> dict[str, bytes | None]:
         """Returns the product key, by GTIN, of each product in `event` whose serial numbers are
         hidden. The value is None if the caller's wallet cannot decrypt that key."""

@@ -1,4 +1,4 @@
 """Parsing of EPCIS 2.0 and GS1 data: identifiers, barcodes, vocabularies, events and hash IDs.
 
-Everything in this package is pure and uses neither the clock nor the network.
+Nothing here uses the clock or the network, except `capture` through an interface that it is given.
 """

@@ -98,12 +98,12 @@ def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> lis
 
 
 def addressed(
-    planned: Sequence[PlannedEvent], member: str, parties: Callable[[Event], Mapping[str, str]]
+    planned: Sequence[PlannedEvent], member: str, parties: Mapping[str, str]
 ) -> tuple[PlannedEvent, ...]:
     """Returns the `planned` events with their visibility adjusted. If an event ships goods out of
     the consortium or receives goods from outside, only the members involved can read it.
 
-    `member` is the capturing organization, and `parties` returns the owners of an event's GLNs.
+    `member` is the capturing organization, and `parties` maps GLNs to their owners.
     Raises `InvalidDocument` if an intake ships goods to anyone but `member`.
     """
     found = list(planned)
@@ -114,13 +114,13 @@ def addressed(
         outline, sources = _outline(event), set(glns_of(event.sources))
         rule = rule_of(outline)
         is_receipt = each.binding and rule.who == "receiver"
-        if is_receipt and sources and sources.isdisjoint(parties(event)):
+        if is_receipt and sources and sources.isdisjoint(parties):
             is_back = rule.effect == "receive" and outline.disposition == RETURNED
             found[position] = replace(each, visibility="parties", vouched=is_back)
         if not is_export(outline):
             continue
         try:
-            receiver = receiver_of(event, parties(event))
+            receiver = receiver_of(event, parties)
         except InvalidMessage:
             receiver = None  # The capture will fail, and its recording must be private too.
         if each.vouched and receiver != member:

@@ -15,6 +15,7 @@ from uuid import NAMESPACE_URL, uuid5
 from msgspec import Meta
 from msgspec.structs import replace
 
+from chain import errors
 from chain.types import Milliseconds, RecordId, Unsigned
 from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
@@ -32,6 +33,7 @@ from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NAMES_MAX, NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.steps import DISPENSING_STEPS
 
+EVENT_LIST: Final = "/epcisBody/eventList"
 PART_ITEMS: Final = 1_000
 """The number of items in each part when a large event is split. It leaves room for the event's
 quantities and sensor readings within a transaction's weight limit."""
@@ -79,8 +81,10 @@ class CaptureOptions:
     due_ms: int | None = None
 
 
-class PlanTooLarge(Exception):  # noqa: N818 - named after the condition, like `Rejected`
-    """Raised when the total size of a document's events exceeds the limit for one capture."""
+class CaptureTooLarge(errors.MedlockError):
+    """A document, or one of its events, exceeds a limit for captures."""
+
+    kind = errors.Kind.TOO_LARGE
 
 
 class PlannedEvent(Redacted, frozen=True):
@@ -119,7 +123,7 @@ class PlannedEvent(Redacted, frozen=True):
         field within the event, pass the field names that lead to it."""
         if self.place:
             return ".".join((self.label, *path))
-        return "/".join((f"/epcisBody/eventList/{self.index}", *path))
+        return "/".join((f"{EVENT_LIST}/{self.index}", *path))
 
     def parsed(self) -> Event:
         (event,) = parse_document(self.document).events
@@ -151,8 +155,8 @@ def plan(
     into the order in which they take effect, and splits those with too many items.
 
     `wallet` has the keys for patient tags, the oldest last (`without_pending_organization_keys`).
-    Raises `InvalidDocument` if different events have the same ID, or `PlanTooLarge` if their total
-    size exceeds the limit.
+    Raises `InvalidDocument` if different events have the same ID, or `CaptureTooLarge` if their
+    total size exceeds the limit.
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
@@ -161,7 +165,12 @@ def plan(
         for event_id, document in _parts(event):
             size += len(document)
             if size > PLAN_BYTES_MAX:  # A large context is copied into every event.
-                raise PlanTooLarge
+                raise CaptureTooLarge(
+                    "epcis.events_too_large",
+                    f"the events exceed {PLAN_BYTES_MAX >> 20} MiB when each includes its @context",
+                    "send fewer events, or use a smaller @context",
+                    EVENT_LIST,
+                )
             each = PlannedEvent(
                 index,
                 event_id,

@@ -3,10 +3,14 @@
 Messages never echo the request. They only point to a parameter or JSON field.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final, Literal, cast
 
 from chain.errors import Kind, Rejected
+from client.epcis.capture import EVENT_EXISTS, CaptureFailed
+from client.epcis.faults import InvalidDocument
+from client.errors import NotARecipient
 from node.api.server import problems
 from node.api.server.problems import Problem
 
@@ -28,8 +32,6 @@ EpcisException = Literal[
     "ValidationException",
 ]
 EXCEPTION: Final = "epcisException:"
-EVENT_EXISTS: Final = "supply.event_exists"
-"""The ledger's rejection code for an event ID that is already taken."""
 
 
 class EpcisProblem(Problem):
@@ -44,16 +46,6 @@ class EpcisProblem(Problem):
     def document(self) -> dict[str, Any]:
         title = _TITLES[self.exception]
         return super().document() | {"type": f"{EXCEPTION}{self.exception}", "title": title}
-
-
-class Recorded(Exception):  # noqa: N818 - named after the condition, like `Rejected`
-    """Raised when the ledger rejected an event with the error `rejection`, but the gateway
-    committed a substitute event. The substitute either lets recalls find the goods without changing
-    their custody, or blocks their use."""
-
-    def __init__(self, rejection: Exception) -> None:
-        super().__init__()
-        self.rejection = rejection
 
 
 _TITLES: Final[Mapping[str, str]] = {
@@ -77,9 +69,16 @@ _TITLES: Final[Mapping[str, str]] = {
 
 def to_problem(error: Exception) -> EpcisProblem:
     """Converts any exception to a problem with the EPCIS exception type of its kind."""
+    if isinstance(error, CaptureFailed):
+        return _of_failure(error)
     found = problems.of(error)
     if isinstance(found, EpcisProblem):
         return found
+    if isinstance(error, InvalidDocument):
+        found.kind, found.status = Kind.INVALID, Kind.INVALID.status
+        found.extra["errors"] = [
+            {"code": it.code, "field": it.pointer, "detail": it.cause} for it in error.faults
+        ]
     if isinstance(error, Rejected) and error.code in {EVENT_EXISTS, "supply.captured_by_another"}:
         found.kind, found.status = Kind.CONFLICT, Kind.CONFLICT.status
     return EpcisProblem(
@@ -92,6 +91,22 @@ def to_problem(error: Exception) -> EpcisProblem:
         headers=found.headers,
         extra=found.extra,
     )
+
+
+def _of_failure(failure: CaptureFailed) -> EpcisProblem:
+    """Converts `failure` to a problem that points to its event in the request."""
+    error = failure.error
+    if isinstance(error, NotARecipient):
+        problem = EpcisProblem(422, "ValidationException", error.code, error.cause, fix=error.fix)
+    else:
+        problem = to_problem(error)
+    if error.code == EVENT_EXISTS and error.cause:
+        problem.cause = f"a different event with this ID is already on the chain: {error.cause}"
+    if failure.event is not None:
+        problem.field = failure.event.pointer(*re.findall(r"[^.\[\]]+", error.field))
+    if failure.recorded:
+        problem.extra["recorded"] = True
+    return problem
 
 
 def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> EpcisProblem:

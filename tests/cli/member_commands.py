@@ -24,7 +24,7 @@ from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from gateway.gateway import GatewaySettings
+from gateway.gateway import Gateway, GatewaySettings
 from gateway.plugin import extension_of
 from ledger.actions import Action
 from ledger.prepare import prepare
@@ -99,6 +99,7 @@ class CommandNode(Solo):
     """A node that commits immediately except for the actions in `held_back`."""
 
     held_back: tuple[type[Action], ...] = ()
+    gateway: Gateway
 
     def status(self) -> dict[str, Any]:
         stored = self.store.tip()
@@ -111,6 +112,10 @@ class CommandNode(Solo):
             "warnings": [],
             "rules": {"version": 1, "activation": None, "nodes": []},
             "tables": [],
+            "gateway": {
+                "epcis": self.gateway.supply.document(),
+                "failures": self.gateway.failures.document(),
+            },
         }
 
     async def submit_many(
@@ -162,6 +167,7 @@ def serve_node(
         service = staffed_consortium.wallets[ME]
         gateway = open_gateway(path / "node", service, command_node, GatewayClock(clock), options)
         following = asyncio.create_task(gateway.run())
+        command_node.gateway = gateway
         app = make_app(
             command_node, development=False, clock=clock, extension=extension_of(gateway)
         )

@@ -12,8 +12,6 @@ from functools import partial
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-from client.crypto.category import CategoryKey
-from client.event_capture import event_key as named_under
 from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.epcis.model.criteria import OneOf
@@ -65,15 +63,13 @@ class Events:
             lambda: is_organization_suspended(decoded(state), member)
         )
 
-    async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
+    async def existing(self, event_id: str, names: Sequence[bytes] = ()) -> list[Opened]:
         """Returns the events and error declarations with this `event_id` that the gateway can read.
 
         Besides searching the event index, looks on the ledger for events that this gateway captured
-        but has not indexed yet. That finds those that all members can read or that `key` encrypts.
+        but has not indexed yet: under the ledger keys `names`, or else among the public events.
         """
-        names = [sha256(event_id.encode()).digest()]
-        if key is not None:
-            names.append(named_under(event_id, key))
+        names = names or [sha256(event_id.encode()).digest()]
         ours = self._chain.wallet.principal
         behind = [Committed(ours, name, binding) for name in names for binding in (True, False)]
 
@@ -83,7 +79,7 @@ class Events:
             return [each.position.number for each in found] + self._documents.numbers(behind)
 
         numbers = await self._chain.in_thread(look)
-        return await self.open(list(dict.fromkeys(numbers)))
+        return await self.open(list(dict.fromkeys(numbers))) if numbers else []
 
     async def page(
         self,

@@ -17,12 +17,12 @@ from gateway.core.retry import RETRY_S_MAX
 from gateway.core.turns import Turns
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service.captures import Captures
-from gateway.epcis.service.composing import Composer, parties_of
 from gateway.epcis.service.event_documents import EventDocuments
 from gateway.epcis.service.event_index import EventIndex
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.jobs import JobStore
+from gateway.epcis.service.local_ledger import LocalLedger, parties_of
 from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.shipments import Shipments
@@ -79,12 +79,12 @@ class Supply:
         self.index = EventIndex(database)
         self.events = Events(chain, documents, self.index, executor)
         self.indexer = EventIndexer(chain, documents, self.index, self._differs)
-        composer = Composer(chain, self.products)
+        ledger = LocalLedger(chain, keyring, writer, self.products, self.events, self.indexer)
         self.shipments = Shipments(
             chain, self.events, self.products, settings.parties_file, settings.affirms
         )
         self.jobs = JobStore(database)
-        self.captures = Captures(chain, writer, self.events, composer, self.jobs, self.indexer)
+        self.captures = Captures(chain, ledger, self.events, self.jobs)
         self.queries = Queries(chain, EncryptedMap(database, QUERIES_NAMESPACE))
         self.subscriptions = Subscriptions(
             chain,
@@ -126,9 +126,11 @@ class Supply:
             yield table.usage()
 
     def document(self) -> dict[str, Any]:
-        """Returns the `gateway.epcis` section of the node status."""
+        """Returns the `gateway.epcis` section of the node status. Commands apply its settings."""
         seen, settled, indexed = self.indexer.progress
         return {
+            "policy": "binding" if self.binding else "recording",
+            "visibility": self.visibility,
             "events": indexed,
             "awaited_event": settled + 1 if settled < seen else None,
             "subscriptions": len(self.subscriptions),

@@ -6,13 +6,14 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from client.epcis.faults import Fault
+from client.epcis.capture import CaptureFailed
+from client.epcis.faults import Fault, InvalidDocument
+from client.epcis.planning import CaptureTooLarge
 from client.epcis.xml import NODES_MAX, is_xml
 from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
-from gateway.epcis.problem import EpcisProblem, not_found
-from gateway.epcis.service.composing import invalid
+from gateway.epcis.problem import not_found, to_problem
 from gateway.epcis.service.jobs import JOB_ID_BYTES
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import DOCUMENT_BYTES_MAX, JSON_TYPES, RequestContext, json_response
@@ -42,10 +43,11 @@ async def capture(context: RequestContext) -> web.Response:
     raw = await _body(context)
     try:
         job = await context.supply.captures.accept(context.caller, raw, behaviour, options)
-    except EpcisProblem as error:
-        if error.status == 413:
-            error.headers.update(LIMIT_HEADERS)
-        raise
+    except (CaptureFailed, CaptureTooLarge) as error:
+        problem = to_problem(error)
+        if problem.status == 413:
+            problem.headers.update(LIMIT_HEADERS)
+        raise problem from None
     location = f"{context.base}/capture/{job.id.hex()}"
     headers = {"Location": location, "GS1-Capture-Error-Behaviour": behaviour, **LIMIT_HEADERS}
     return json_response(context, job.document(), 202, headers)
@@ -105,7 +107,7 @@ async def _body(context: RequestContext) -> bytes:
     sent_as = "json" if request.content_type in JSON_TYPES else "xml"
     if is_xml(raw) != (sent_as == "xml"):
         cause = f"the Content-Type says {sent_as.upper()}, but the body has another format"
-        raise invalid((Fault(f"{sent_as}.malformed", "", cause),))
+        raise InvalidDocument((Fault(f"{sent_as}.malformed", "", cause),))
     if sent_as == "xml":
         request[HELD].hold(len(raw) + _XML_NODE_BYTES * min(len(raw) // len("<a/>"), NODES_MAX))
     return raw

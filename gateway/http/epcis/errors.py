@@ -6,7 +6,7 @@ Messages never echo the request.
 from aiohttp import web
 
 from gateway.database import TooCostly
-from gateway.epcis.problem import EpcisProblem, Recorded, to_problem
+from gateway.epcis.problem import EpcisProblem, to_problem
 from gateway.epcis.service.event_index import QUERY_S_MAX
 from gateway.epcis.service.events import too_complex
 from gateway.http.epcis.context import VERSION_HEADERS
@@ -22,12 +22,6 @@ def respond(error: Exception, explain: problems.Explain) -> web.Response:
 
 def of(error: Exception) -> EpcisProblem:
     """Converts any exception to the problem that is reported to an EPCIS client."""
-    match error:
-        case Recorded():
-            rejection = of(error.rejection)
-            rejection.extra["recorded"] = True
-            return rejection
-        case TooCostly():
-            return too_complex(f"the index search took more than {QUERY_S_MAX:g} s")
-        case _:
-            return to_problem(error)
+    if isinstance(error, TooCostly):
+        return too_complex(f"the index search took more than {QUERY_S_MAX:g} s")
+    return to_problem(error)

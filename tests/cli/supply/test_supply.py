@@ -9,7 +9,6 @@ from hashlib import sha256
 import pytest
 
 from client.builder import TransactionBuilder
-from client.wallets.wallet import load_wallet
 from ledger.ids import event_category, organization_owner
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRES_MS, EXPIRY, LOT, PRODUCT, SupplyCommands
@@ -135,10 +134,9 @@ def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyComman
             assert shown["differs"] == []
         reply = cli.output("supply", "trace", pack, "--documents", "--as", member)
         assert ("this wallet cannot decrypt the document" in reply) != sees
-    wallet = load_wallet(cli.path / "wallets" / "manufacturer.wallet", b"secret")
-    kept = {key.name.category for key in wallet.category_keys}
+    used = {each["event"]["content"]["category"] for each in cli.locate(pack)["events"]}
     parties = event_category(organization_owner(each) for each in ("manufacturer", "wholesaler"))
-    assert {event_category(), parties} <= kept, "the wallet stores both category keys"
+    assert used == {event_category().hex(), parties.hex()}
     guessed = done["events"][0]["key"]
     assert guessed != sha256(done["events"][0]["id"].encode()).hexdigest()
 

@@ -1,0 +1,116 @@
+"""Gives `client.epcis.capture` the chain through any member's node, with the keys of a wallet."""
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+from itertools import product
+from typing import TypeVar
+
+from chain.errors import InvalidMessage, Kind, Rejected
+from cli.records.bundle_submission import now_ms
+from cli.session import Session
+from client import endpoints
+from client.api import Argument, Submitted
+from client.builder import TransactionBuilder
+from client.committed_events import download_document, read_event
+from client.crypto.category import CategoryKey, CategoryName
+from client.epcis.capture import Captured, Owners, Readers, Stored
+from client.epcis.events import Event
+from client.epcis.facts import parties_named, products_named
+from client.errors import ApiError, NotARecipient, Tampered
+from client.event_capture import readers_category
+from client.writing import event_target
+from ledger.schema.goods import EVENT, EVENT_NUMBER
+from ledger.schema.supply_fields import Amount
+from node.operator.errors import TransactionRejected
+
+T = TypeVar("T")
+
+
+class ApiLedger:
+    """The `Ledger` of a command. `committed` is its latest transaction of events."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._api = session.api
+        self._chain_id = session.network.chain_id
+        self._reader = session.reader()
+        self._products = session.products()
+        self.wallet = session.wallet
+        self.now_ms = now_ms
+        self.builder = session.builder
+        self.value = session.api.value
+        self.parameters = session.api.parameters
+        self.committed: Submitted | None = None
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        return work()  # A command has nothing else to do in the meantime.
+
+    async def has_record(self, record: bytes) -> bool:
+        return await self._get(endpoints.RECORD, record) is not None
+
+    async def owners(self, events: Sequence[Event]) -> Owners:
+        parties, manufacturers = {}, {}
+        for gln in {each for event in events for each in parties_named(event)}:
+            if party := await self._get(endpoints.PARTY, gln):
+                parties[gln] = party.organization
+        for gtin in {each for event in events for each in products_named(event)}:
+            if (found := await self._get(endpoints.PRODUCT, gtin)) and found.product.manufacturer:
+                manufacturers[gtin] = found.product.manufacturer
+        return Owners(parties, manufacturers)
+
+    async def product_keys(self, events: Sequence[Event]) -> list[dict[str, bytes | None]]:
+        return [await self._products.readable(each) for each in events]
+
+    async def find(self, _event_id: str, names: Sequence[bytes]) -> list[Stored]:
+        found = []
+        for name, binding in product(names, (False, True)):
+            key = EVENT_NUMBER.key(name, self.wallet.author, binding)
+            number = await self.value(key, EVENT_NUMBER)
+            if number and (entry := await self.value(EVENT.key(number.number), EVENT)):
+                document = await download_document(self._reader, self._api, self._chain_id, entry)
+                found.append(Stored(entry, document))
+        return found
+
+    async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
+        async for each in self._api.items(endpoints.EXPORTS, name):
+            yield await read_event(self._reader, self._api, self._chain_id, each.event), each.amount
+
+    async def keys(self, readers: Readers) -> list[CategoryKey]:
+        place = (self.wallet.author, readers_category("parties", readers), self.wallet.author)
+        current, keys = await self._get(endpoints.CATEGORY, *place), []
+        for epoch in range(current.entry.epoch + 1 if current else 0):
+            with suppress(NotARecipient, Tampered, InvalidMessage):
+                keys.append(await self._reader.category_key(CategoryName(*place, epoch)))
+        return keys
+
+    async def write_key(self, readers: Readers | None, builder: TransactionBuilder) -> CategoryKey:
+        members = [it for it in await self._api.members() if readers is None or it.id in readers]
+        category = readers_category("parties" if readers else "consortium", readers or ())
+        target = await event_target(self._api, self._reader, category, members)
+        if readers is None or target.current is None or target.key is not None:
+            return target.write_key(builder)
+        rotation = self.builder()
+        key = target.write_key(rotation)
+        await self._send(rotation)
+        return key
+
+    async def commit(self, builder: TransactionBuilder, _events: Sequence[Captured]) -> None:
+        self.committed = await self._send(builder)
+
+    async def _send(self, builder: TransactionBuilder) -> Submitted:
+        try:
+            return await self._session.commit(builder)
+        except TransactionRejected as error:
+            raise Rejected(error.code, error.field, error.why) from None
+        except ApiError as error:
+            if error.kind in {Kind.INVALID, Kind.TOO_LARGE}:
+                raise InvalidMessage(error.code, error.field, error.cause) from None
+            raise
+
+    async def _get(self, endpoint: endpoints.Endpoint[T], *path: Argument) -> T | None:
+        try:
+            return await self._api.get(endpoint, *path)
+        except ApiError as error:
+            if error.kind is not Kind.MISSING:
+                raise
+            return None

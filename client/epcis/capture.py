@@ -1,0 +1,412 @@
+"""Captures EPCIS events: the one algorithm behind the gateway and `medlock supply capture`.
+
+Capturing a document again is harmless, even while an earlier attempt may still be committed, so
+nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
+"""
+
+import re
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from hmac import compare_digest
+from typing import Final, NamedTuple, Protocol, TypeVar
+
+from chain.codec import Codec
+from chain.errors import InvalidMessage, MedlockError, Rejected
+from chain.genesis import Parameters
+from client.builder import TransactionBuilder
+from client.crypto.category import CategoryKey
+from client.crypto.product_key import not_shared
+from client.epcis.document import parse_document
+from client.epcis.events import Event
+from client.epcis.faults import Fault, InvalidDocument
+from client.epcis.identity import event_identity, is_same
+from client.epcis.outsiders import addressed, as_intake, check_return, is_return, with_file
+from client.epcis.planning import (
+    EVENT_LIST,
+    CaptureOptions,
+    CaptureTooLarge,
+    PlannedEvent,
+    plan,
+    recordings,
+    transactions,
+)
+from client.event_capture import (
+    EVENTS_MAX,
+    NO_CONTENT,
+    EventToCapture,
+    add_event,
+    event_names,
+    readers_of,
+)
+from client.fhir_json import canonical
+from client.wallets.key_replacement import without_pending_organization_keys
+from client.wallets.wallet import Wallet
+from ledger.rules import weight_of
+from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
+from ledger.schema.identity import ORGANIZATION_KEY
+from ledger.schema.supply_fields import NAMES_MAX, Amount
+
+T = TypeVar("T")
+Readers = tuple[str, ...]
+"""The members that may read a private event, which is one with the visibility `parties`."""
+
+EVENT_EXISTS: Final = "supply.event_exists"
+_STALE_KEY: Final = ("category.epoch_", "category.already_open")
+_ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
+_FEWER: Final = "split the document, or post it with GS1-Capture-Error-Behaviour: proceed"
+
+
+class Owners(NamedTuple):
+    """The members that have registered some GLNs (`parties`) and GTINs (`manufacturers`)."""
+
+    parties: Mapping[str, str]
+    manufacturers: Mapping[str, str]
+
+
+class Stored(NamedTuple):
+    """An event on the chain. `document` is None if the caller cannot read it."""
+
+    entry: EventEntry
+    document: bytes | None
+
+
+class Captured(NamedTuple):
+    """An event that is on the chain under the ledger `key`. If it `is_new`, this capture put it
+    there."""
+
+    event: PlannedEvent
+    key: bytes
+    is_new: bool
+
+
+class Ledger(Protocol):
+    """The chain, as seen by the principal who captures events."""
+
+    @property
+    def wallet(self) -> Wallet: ...
+
+    def now_ms(self) -> int: ...
+
+    def builder(self) -> TransactionBuilder: ...
+
+    async def in_thread(self, work: Callable[[], T]) -> T: ...
+
+    async def value(self, key: bytes, codec: Codec[T]) -> T | None:
+        """Returns an entry of the state."""
+
+    async def parameters(self) -> Parameters: ...
+
+    async def has_record(self, record: bytes) -> bool: ...
+
+    async def owners(self, events: Sequence[Event]) -> Owners:
+        """Looks up the GLNs and GTINs in `events`."""
+
+    async def product_keys(self, events: Sequence[Event]) -> list[dict[str, bytes | None]]:
+        """Returns, for each event, the keys that hide its serial numbers, by GTIN. A key that the
+        wallet lacks is None."""
+
+    async def find(self, event_id: str, names: Sequence[bytes], /) -> list[Stored]:
+        """Returns the organization's events with this ID. They must include those that are stored
+        under one of the ledger keys `names`."""
+
+    def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
+        """See `client.epcis.outsiders.Exports`."""
+
+    async def keys(self, readers: Readers) -> list[CategoryKey]:
+        """Returns the current and past keys of `readers` that the wallet can decrypt."""
+
+    async def write_key(
+        self, readers: Readers | None, builder: TransactionBuilder, /
+    ) -> CategoryKey:
+        """Returns the key for new events of `readers` (None for all members). It may add a new key
+        to `builder`, but one that replaces a key for private events must already be committed."""
+
+    async def commit(self, builder: TransactionBuilder, events: Sequence[Captured], /) -> None:
+        """Commits `events`. Raises `Rejected` or `InvalidMessage` if it had no effect."""
+
+
+class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, like `Rejected`
+    """Events were not captured because of `error`. If it concerns one `event`, its field is a path
+    within that event. `recorded` says that substitute events were captured instead."""
+
+    def __init__(self, error: MedlockError, event: PlannedEvent | None = None) -> None:
+        self.kind = error.kind
+        super().__init__(error.code, error.cause, error.fix, error.field)
+        self.error = error
+        self.event = event
+        self.recorded = False
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The events that were `captured`, the `failure` that stopped the others, and the `record` that
+    keeps the supplier's file of an intake."""
+
+    captured: list[Captured] = field(default_factory=list)
+    failure: CaptureFailed | None = None
+    record: bytes | None = None
+
+
+@dataclass(slots=True, repr=False)
+class _Pending:
+    """An event with what the ledger knows about it. An error declaration `corrects` the event with
+    that ledger key."""
+
+    planned: PlannedEvent
+    event: Event
+    parties: Mapping[str, str]
+    product_keys: Mapping[str, bytes | None]
+    involved: Readers
+    corrects: bytes | None = None
+    captured: Captured | None = None
+
+    @property
+    def readers(self) -> Readers | None:
+        return self.involved if self.planned.visibility == "parties" else None
+
+    def action(self, named: bytes = bytes(32), content: EventContent = NO_CONTENT) -> SupplyCapture:
+        """Returns the event's action. With the default arguments, it is only for inspection."""
+        hidden = {}
+        for gtin, secret in self.product_keys.items():
+            if secret is None:
+                raise CaptureFailed(not_shared(gtin), self.planned)
+            hidden[gtin] = secret
+        return self.planned.action(self.event, named, content, self.parties, hidden)
+
+
+async def read_document(
+    ledger: Ledger, raw: bytes, options: CaptureOptions
+) -> tuple[PlannedEvent, ...]:
+    """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
+    `InvalidDocument` or `CaptureTooLarge`."""
+    document = await ledger.in_thread(partial(parse_document, raw))
+    if not document.events:
+        fault = Fault("epcis.no_event", EVENT_LIST, "expected at least one event")
+        raise InvalidDocument((fault,))
+    wallet = ledger.wallet
+    member = wallet.organization or ""
+    if options.intake or options.patient is not None:
+        keys = (ORGANIZATION_KEY.key(member, each.public.hash) for each in wallet.organization_keys)
+        entries = [await ledger.value(each, ORGANIZATION_KEY) for each in keys]
+        wallet = without_pending_organization_keys(wallet, entries)
+    owners = await ledger.owners([it for it in document.events if it.sources or it.destinations])
+
+    def planned() -> tuple[PlannedEvent, ...]:
+        events = plan(document.events, options, wallet)
+        if options.intake:
+            events = as_intake(events, raw, document.products, wallet)
+        return addressed(events, member, owners.parties)
+
+    return await ledger.in_thread(planned)
+
+
+async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
+    """Raises `CaptureFailed` ahead of `capture_events` if `events` are too large, or need a product
+    key that the wallet lacks."""
+    try:
+        for step in transactions(events):
+            await _prepare(ledger, step)
+    except CaptureFailed as failure:
+        failure.recorded = await _substitute(ledger, events, failure.code)
+        raise
+
+
+async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outcome:
+    """Commits those of `events` that are not on the chain yet, and stops at the first transaction
+    that is rejected. Only errors such as a timeout are raised. After one, call it again."""
+    outcome, first = Outcome(), events[0]
+    try:
+        for step in transactions(events):
+            outcome.captured += await _commit(ledger, with_file(events, step))
+    except CaptureFailed as failure:
+        rejected = events[len(outcome.captured) :]
+        failure.recorded = await _substitute(ledger, rejected, failure.code)
+        outcome.failure = failure
+    if first.record is not None and await ledger.has_record(first.record):
+        outcome.record = first.record
+    return outcome
+
+
+async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> bool:
+    """Commits substitutes for `events`, which were rejected with `code`, so that a recall still
+    finds their goods. Returns whether any substitute is on the chain."""
+    recorded = False
+    for event in events:
+        parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
+        options = await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
+        with suppress(CaptureFailed):  # A different event may have the same ID.
+            may_exist = options and event.binding
+            if may_exist and not await _missing(ledger, await _prepare(ledger, [event])):
+                continue
+        for substitute in options:
+            try:
+                await _commit(ledger, [substitute])
+            except CaptureFailed as failure:
+                recorded |= substitute is options[-1] and failure.code == EVENT_EXISTS
+            else:
+                recorded = True
+                break
+    return recorded
+
+
+async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captured]:
+    """Commits, in one transaction, those of `events` that are not on the chain yet."""
+    pending = await _prepare(ledger, events)
+    missing, may_retry = await _missing(ledger, pending), True
+    while missing:
+        try:
+            await _write(ledger, missing)
+        except CaptureFailed as failure:
+            # An earlier attempt may have been committed in the meantime, or a key replaced.
+            before, missing = missing, await _missing(ledger, missing)
+            if len(missing) == len(before):
+                if not (may_retry and failure.code.startswith(_STALE_KEY)):
+                    raise
+                may_retry = False
+        else:
+            break
+    return [each.captured for each in pending if each.captured is not None]
+
+
+async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pending]:
+    """Looks up what `events` need, and checks that they fit in one transaction."""
+    if len(events) > EVENTS_MAX:
+        cause = f"the document has more than {EVENTS_MAX} events"
+        raise CaptureFailed(CaptureTooLarge("epcis.too_many_events", cause, _FEWER, EVENT_LIST))
+    parsed = await ledger.in_thread(lambda: [each.parsed() for each in events])
+    owners, product_keys = await ledger.owners(parsed), await ledger.product_keys(parsed)
+    maximum = (await ledger.parameters()).transaction_weight_max
+    member = ledger.wallet.organization or ""
+
+    def checked() -> list[_Pending]:
+        pending = [
+            _Pending(planned, event, owners.parties, keys, readers_of(event, member, *owners))
+            for planned, event, keys in zip(events, parsed, product_keys, strict=True)
+        ]
+        weight = sum(_weight(each, maximum) for each in pending)
+        if weight > maximum:
+            cause = (
+                f"the events could cause {weight} ledger writes, which exceeds "
+                f"transaction_weight_max ({maximum})"
+            )
+            raise CaptureFailed(CaptureTooLarge("epcis.too_heavy", cause, _FEWER, EVENT_LIST))
+        return pending
+
+    return await ledger.in_thread(checked)
+
+
+def _weight(each: _Pending, maximum: int) -> int:
+    try:
+        weight = weight_of(each.action())
+    except InvalidMessage as error:
+        if error.code == "facts.too_many":
+            raise event_too_large(each.planned, error.cause) from None
+        return 0  # The error is reported when the event is written, like a rejection.
+    if weight > maximum:
+        raise event_too_large(each.planned, "the event changes too much for one ledger transaction")
+    return weight
+
+
+def event_too_large(event: PlannedEvent, cause: str) -> CaptureFailed:
+    """Returns the error for an event that does not fit in one transaction."""
+    fix = f"split the event into several with at most {NAMES_MAX:,} individual items each"
+    return CaptureFailed(CaptureTooLarge("epcis.event_too_large", cause, fix), event)
+
+
+async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending]:
+    """Returns the events that are not on the chain yet with either visibility, and marks the others
+    as captured. Raises `CaptureFailed` if a different event has the same ID."""
+    groups = dict.fromkeys(each.involved for each in pending)
+    keys = {readers: await ledger.keys(readers) for readers in groups}
+    for each in pending:
+        names = event_names(each.event, keys[each.involved])
+        if found := await ledger.find(each.planned.id, names):
+            await ledger.in_thread(partial(_match, each, found))
+    return [each for each in pending if each.captured is None]
+
+
+def _match(each: _Pending, found: Sequence[Stored]) -> None:
+    """Finds the copy of an event, or the event that it corrects, among those with the same ID."""
+    event, declaration = each.planned, each.event.raw.get("errorDeclaration")
+    for entry, document in sorted(found, key=lambda it: it.entry.binding):
+        if event.binding and not entry.binding:
+            continue  # A recording never blocks a binding event.
+        # Each error declaration shares the ID of its event, but is a separate event.
+        if entry.declares_error != (declaration is not None):
+            if not entry.declares_error and entry.binding == event.binding:
+                each.corrects = entry.event
+            continue
+        theirs = event_identity(document).declaration if declaration and document else None
+        if theirs not in {None, canonical(declaration)}:
+            continue
+        if difference := _difference(event, entry, document):
+            raise CaptureFailed(Rejected(EVENT_EXISTS, "eventID", difference), event)
+        each.captured = Captured(event, entry.event, is_new=False)
+        return
+
+
+def _difference(event: PlannedEvent, entry: EventEntry, document: bytes | None) -> str:
+    """Describes how `event` differs from the one on the chain, or returns `""`."""
+    if document is None:
+        return "this wallet cannot read the event on the chain to compare it"
+    if not is_same(event.document, document):
+        return "the event on the chain has different content"
+    if entry.binding != event.binding:
+        return "the event on the chain was captured as binding"
+    if event.tags and not any(compare_digest(each, entry.tag or b"") for each in event.tags):
+        return "the event on the chain was captured for another patient, or for none"
+    return ""
+
+
+async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
+    """Encrypts and commits events, with the supplier's file of an intake unless it is stored."""
+    for each in await ledger.in_thread(lambda: [it for it in pending if is_return(it.planned)]):
+        with _blaming(each.planned):
+            await check_return(each.event, await ledger.in_thread(each.action), ledger.exports)
+
+    builder, first = ledger.builder(), pending[0].planned
+    ourselves = (ledger.wallet.organization or "",)
+    has_file = first.record is not None and not await ledger.has_record(first.record)
+    groups = [each.readers for each in pending] + ([ourselves] if has_file else [])
+    with _blaming(None):
+        keys = {each: await ledger.write_key(each, builder) for each in dict.fromkeys(groups)}
+
+    # The ledger recognizes a repeated private event only under the same key. An attempt under an
+    # older key can no longer be committed, but may have been since the lookup.
+    private = [each for each in pending if each.readers is not None]
+    if len(await _missing(ledger, private)) < len(private):
+        raise CaptureFailed(Rejected(EVENT_EXISTS))
+
+    def compose() -> dict[int, Captured]:
+        actions = {}
+        for each in pending:
+            event, index = each.planned, builder.size
+            content = EventToCapture(event.id, event.document, each.action, each.corrects)
+            with _blaming(event):
+                added = add_event(builder, content, keys[each.readers])
+            actions[index] = Captured(event, added.key, is_new=True)
+        if has_file:
+            builder.put(first.file, keys[ourselves], first.record)
+        return actions
+
+    actions = await ledger.in_thread(compose)
+    try:
+        await ledger.commit(builder, list(actions.values()))
+    except (Rejected, InvalidMessage) as error:
+        found = _ACTION.match(error.field)
+        if found is None or int(found[1]) not in actions:
+            raise CaptureFailed(error) from None
+        error.field = error.field[found.end() :]
+        raise CaptureFailed(error, actions[int(found[1])].event) from None
+    for each, captured in zip(pending, actions.values(), strict=True):
+        each.captured = captured
+
+
+@contextmanager
+def _blaming(event: PlannedEvent | None) -> Iterator[None]:
+    try:
+        yield
+    except (Rejected, InvalidMessage) as error:
+        raise CaptureFailed(error, event) from None

@@ -1,0 +1,116 @@
+"""Gives `client.epcis.capture` the chain of the gateway's node, with the organization's keys."""
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from chain.codec import Codec
+from chain.genesis import Parameters
+from client.builder import TransactionBuilder
+from client.committed_events import only_event
+from client.crypto.category import CategoryKey, CategoryName
+from client.epcis.capture import Captured, Owners, Readers, Stored
+from client.epcis.events import Event
+from client.epcis.facts import parties_named, products_named
+from client.errors import Tampered
+from client.event_capture import readers_category
+from client.wallets.wallet import Wallet
+from gateway.core.chain import Chain
+from gateway.epcis.service.event_documents import Committed
+from gateway.epcis.service.events import Events
+from gateway.epcis.service.indexing import EventIndexer
+from gateway.epcis.service.product_keys import ProductKeys
+from gateway.keys.keyring import Keyring
+from gateway.records.writing import RecordWriter
+from ledger.schema.goods import PRODUCT
+from ledger.schema.record import CATEGORY, RECORD
+from ledger.schema.supply_fields import Amount
+from ledger.state import StateReader, decoded
+from ledger.supply.queries import items
+
+T = TypeVar("T")
+
+
+class LocalLedger:
+    """The `Ledger` of the gateway. Its methods also raise `Busy` and `NoQuorum`."""
+
+    def __init__(
+        self,
+        chain: Chain,
+        keyring: Keyring,
+        writer: RecordWriter,
+        products: ProductKeys,
+        events: Events,
+        indexer: EventIndexer,
+    ) -> None:
+        self._chain = chain
+        self._keyring = keyring
+        self._writer = writer
+        self._products = products
+        self._events = events
+        self._indexer = indexer
+        self.now_ms = chain.clock.wall_ms
+        self.builder = chain.builder
+        self.in_thread = chain.in_thread
+
+    @property
+    def wallet(self) -> Wallet:
+        return self._chain.wallet
+
+    async def value(self, key: bytes, codec: Codec[T]) -> T | None:
+        return await self.in_thread(lambda: decoded(self._chain.state).read(key, codec))
+
+    async def parameters(self) -> Parameters:
+        return self._chain.parameters()
+
+    async def has_record(self, record: bytes) -> bool:
+        return await self.value(RECORD.key(record), RECORD) is not None
+
+    async def owners(self, events: Sequence[Event]) -> Owners:
+        def look() -> Owners:
+            state, manufacturers = decoded(self._chain.state), {}
+            for gtin in {each for event in events for each in products_named(event)}:
+                if (product := PRODUCT.get(state, gtin)) and product.manufacturer:
+                    manufacturers[gtin] = product.manufacturer
+            return Owners(parties_of(state, *events), manufacturers)
+
+        return await self.in_thread(look) if events else Owners({}, {})
+
+    async def product_keys(self, events: Sequence[Event]) -> list[dict[str, bytes | None]]:
+        return await self.in_thread(lambda: list(map(self._products.hidden_in, events)))
+
+    async def find(self, event_id: str, names: Sequence[bytes]) -> list[Stored]:
+        return [
+            Stored(each.entry, each.document)
+            for each in await self._events.existing(event_id, names)
+            if each.entry.organization == self._chain.member
+        ]
+
+    async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
+        found = items.exports(self._chain.state, self._chain.member, name)
+        for number, amount in await self.in_thread(lambda: list(found)):
+            opened = await self._events.open([number])
+            yield only_event(opened[0].document) if opened else None, amount
+
+    async def keys(self, readers: Readers) -> list[CategoryKey]:
+        place = (self._chain.owner, readers_category("parties", readers), self._chain.owner)
+        current, keys = await self.value(CATEGORY.key(*place), CATEGORY), []
+        for epoch in range(current.epoch + 1 if current else 0):
+            with suppress(Tampered):
+                keys.append(await self._keyring.find(CategoryName(*place, epoch)))
+        return [each for each in keys if each is not None]
+
+    async def write_key(self, readers: Readers | None, _builder: TransactionBuilder) -> CategoryKey:
+        category = readers_category("parties" if readers else "consortium", readers or ())
+        return await self._writer.key_for(self._chain.owner, category, readers)
+
+    async def commit(self, builder: TransactionBuilder, events: Sequence[Captured]) -> None:
+        await self._chain.commit(builder)
+        sender = self.wallet.principal
+        await self._indexer.add([Committed(sender, it.key, it.event.binding) for it in events])
+
+
+def parties_of(state: StateReader, *events: Event) -> Mapping[str, str]:
+    """Maps each GLN in `events` to the member that it is registered to. Omits unknown GLNs."""
+    glns = {each for event in events for each in parties_named(event)}
+    return {gln: member for gln in glns if (member := items.organization_at(state, gln))}

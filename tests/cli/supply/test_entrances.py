@@ -1,0 +1,206 @@
+"""A capture has the same result through the command and through each of the gateway's routes."""
+
+import json
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import count, takewhile
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+from ledger.ids import event_category
+from ledger.prepare import prepare
+from ledger.schema.goods import EVENT, EventEntry, SupplyCapture
+from ledger.state import decoded
+from testnet.goods import events
+from testnet.goods.events import Event
+from tests.cli.supply_commands import SupplyCommands
+from tests.support import outsiders
+from tests.support.outsiders import AT_MS, CUSTOMER, STRANGER
+from tests.support.waiting import until
+
+US = "hospital-a"
+Options = dict[str, str]
+Submissions = Sequence[tuple[bytes, Sequence[bytes]]]
+
+
+def by_command(cli: SupplyCommands, event: Event, options: Options) -> Any:
+    """Like every entrance, returns the error, or None."""
+    flags = [f"--{name}={value}" for name, value in options.items()]
+    ran = cli.run("supply", "capture", cli.document(event), *flags, "--as", US, "--json")
+    return ran.error if ran.code else None
+
+
+def by_route(behavior: str | None, cli: SupplyCommands, event: Event, options: Options) -> Any:
+    headers = {f"Medlock-{name}": value for name, value in options.items()} | {
+        "Authorization": f"Bearer {cli.output('wallet', 'token', '--as', US).strip()}",
+        "Content-Type": "application/json",
+        "GS1-Capture-Error-Behaviour": behavior or "rollback",
+    }
+    url = f"{os.environ['MEDLOCK_API']}/epcis/{'capture' if behavior else 'events'}"
+
+    def ask(path: str, body: bytes | None = None) -> Any:
+        with urlopen(Request(url + path, body, headers)) as response:
+            return json.load(response)
+
+    try:
+        accepted = ask("", cli.document(event).read_bytes())
+    except HTTPError as error:
+        with error:
+            return json.load(error)
+    if behavior is None:
+        return None
+    job = partial(ask, f"/{accepted['captureID']}")
+    until(lambda: not job()["running"], "the capture job")
+    return next(iter(job()["errors"]), None)
+
+
+ENTRANCES: dict[str, Callable[[SupplyCommands, Event, Options], Any]] = {
+    "command": by_command,
+    "event": partial(by_route, None),
+    "rollback job": partial(by_route, "rollback"),
+    "proceed job": partial(by_route, "proceed"),
+}
+
+
+def events_about(pack: str) -> dict[str, Event]:
+    sent = events.shipping(US, [pack], "hospital-b", AT_MS + 3) | {"eventID": f"urn:own:{pack}"}
+    return {
+        "ship": sent,
+        "ship later": sent | {"eventTime": "2023-11-15T00:00:00Z"},
+        "retract": sent | {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}},
+        "garble": sent | {"eventTime": "yesterday"},
+        "give": events.dispensing(US, [pack], AT_MS + 4),
+        "sell": outsiders.sale(US, [pack]),
+        "return": outsiders.came_back(US, [pack], CUSTOMER),
+        "false return": outsiders.came_back(US, [pack], STRANGER),
+    }
+
+
+def stored(cli: SupplyCommands) -> list[str]:
+    """Describes each event on the chain."""
+
+    def describe(entry: EventEntry | None) -> str:
+        assert entry is not None
+        readers = "public" if entry.content.category == event_category() else "private"
+        return f"{readers} {entry.step}" + ("" if entry.binding else " recording")
+
+    state = decoded(cli.command_node.store.state)
+    return [describe(it) for it in takewhile(bool, (EVENT.get(state, n) for n in count(1)))]
+
+
+@dataclass
+class Case:
+    """Each of the `steps` has an event, its options and the expected error."""
+
+    steps: list[tuple[str, Options, str | None]]
+    stored: list[str]
+    settings: dict[str, object] = field(default_factory=dict)
+
+
+PRIVATE, PUBLIC = {"visibility": "parties"}, {"visibility": "consortium"}
+CASES = {
+    "defaults": Case([("ship", {}, None)] * 2, ["public shipping"]),
+    "visibility setting": Case([("ship", {}, None)], ["private shipping"], {**PRIVATE}),
+    "overridden setting": Case([("ship", PUBLIC, None)], ["public shipping"], {**PRIVATE}),
+    "policy setting": Case([("ship", {}, None)], ["public shipping recording"], {"binding": False}),
+    "other visibility": Case([("ship", PRIVATE, None), ("ship", {}, None)], ["private shipping"]),
+    "reused ID": Case(
+        [("ship", {}, None), ("ship later", {}, "supply.event_exists")], ["public shipping"]
+    ),
+    "error declaration": Case(
+        [("ship", {}, None), ("retract", PRIVATE, None), ("retract", PRIVATE, None)],
+        ["public shipping", "private shipping"],
+    ),
+    "invalid": Case([("garble", {}, "epcis.time")], []),
+    "no patient": Case(
+        [("give", {}, "supply.no_tag, recorded")] * 2, ["public dispensing recording"]
+    ),
+    "other patient": Case(
+        [
+            ("give", {"patient": "a"}, None),
+            ("give", {"patient": "b"}, "supply.event_exists, recorded"),
+        ],
+        ["public dispensing", "public dispensing recording"],
+    ),
+    "return": Case(
+        [("sell", {}, None), ("false return", {}, "return.other_partner"), ("return", {}, None)],
+        ["private shipping", "private receiving"],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_every_entrance_gives_the_same_result(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, case: Case
+) -> None:
+    packs = cli.delivered(len(ENTRANCES))
+    for setting, value in case.settings.items():
+        monkeypatch.setattr(cli.command_node.gateway.supply, setting, value)
+    for pack, (entrance, capture) in zip(packs, ENTRANCES.items(), strict=True):
+        before = stored(cli)
+        for name, options, expected in case.steps:
+            error = capture(cli, events_about(pack)[name], options)
+            found = error and error["code"] + (", recorded" if error.get("recorded") else "")
+            assert found == expected, (entrance, error)
+        assert stored(cli) == before + case.stored, entrance
+
+
+def test_settings_do_not_apply_to_other_members(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cli.command_node.gateway.supply, "visibility", "parties")
+    cli.commission()
+    assert stored(cli)[-1] == "public commissioning"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("arrival", ["after the lookup", "last"])
+@pytest.mark.parametrize(
+    ("wallet", "visibility", "entrance"),
+    [
+        (US, "consortium", "command"),
+        (US, "parties", "command"),
+        # The second attempt replaces the key, because another principal created it.
+        (f"{US}-administrator", "parties", "command"),
+        (f"{US}-administrator", "parties", "event"),
+    ],
+)
+def test_capture_that_times_out_and_is_repeated_is_stored_once(
+    cli: SupplyCommands,
+    monkeypatch: pytest.MonkeyPatch,
+    wallet: str,
+    visibility: str,
+    entrance: str,
+    arrival: str,
+) -> None:
+    # No custody rule would reject a second copy of an inspection.
+    event = events.receiving(US, cli.delivered(), AT_MS + 3) | {"bizStep": "inspecting"}
+    node, before = cli.command_node, len(stored(cli))
+    submit, delayed = node.submit_many, list[tuple[bytes, Sequence[bytes]]]()
+
+    async def delay(submissions: Submissions) -> list[bytes | Exception]:
+        prepared = prepare(submissions[0][0], node.genesis.parameters)
+        if not isinstance(prepared.actions[-1], SupplyCapture):
+            return await submit(submissions)
+        delayed[:] = submissions
+        return [prepared.id]
+
+    async def deliver_first(submissions: Submissions) -> list[bytes | Exception]:
+        await submit(delayed)
+        return await submit(submissions)
+
+    monkeypatch.setattr(node, "submit_many", delay)
+    options = ("--visibility", visibility, "--timeout", 2, "--as", wallet)
+    error = cli.fails("supply", "capture", cli.document(event), *options)
+    assert "run the same command again" in error["fix"]
+    assert delayed
+    monkeypatch.setattr(node, "submit_many", submit if arrival == "last" else deliver_first)
+    assert ENTRANCES[entrance](cli, event, {"visibility": visibility}) is None
+    monkeypatch.setattr(node, "submit_many", deliver_first)
+    cli.commission()
+    assert [each.split()[1] for each in stored(cli)[before:]] == ["inspecting", "commissioning"]
