@@ -3,9 +3,10 @@
 import csv
 import datetime as dt
 import io
+import itertools
 from collections.abc import Sequence
 from typing import Any, Final, get_args
-from uuid import uuid4
+from uuid import NAMESPACE_URL, uuid5
 
 import click
 import msgspec
@@ -16,6 +17,7 @@ from cli.session import Session, member_command
 from cli.supply.capture import capture_file, default_options
 from cli.supply.formatting import as_class, as_totals, print_goods, print_named
 from client import endpoints
+from client.epcis.capture import EVENT_EXISTS
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
 from ledger.schema.policies import DAY_MS
@@ -23,7 +25,7 @@ from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, No
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.usage import PIECE
-from node.operator.errors import InvalidArgument
+from node.operator.errors import InvalidArgument, TransactionRejected
 
 _FIGURES: Final = (
     *("name", "unit", "usable", "held", "on the way"),
@@ -118,13 +120,25 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     the ledger shows, the difference is written off. If you count more, the difference returns to
     your stock from what you earlier wrote off, dispensed or shipped out of the consortium.
     """
-    found = await session.api.lot(lot)
-    event, difference = _correction(found, session.wallet.organization, *quantity)
+    member, options = session.wallet.organization, await default_options(session)
     done: dict[str, Any] = {"transaction": None, "height": None}
+    # A lot's corrections are numbered, so the ledger accepts only one of two that are based on the
+    # same stock, such as a count that timed out and its repeat.
+    numbers = itertools.count()
+    while True:
+        found = await session.api.lot(lot)
+        event, difference = _correction(found, member, *quantity)
+        if event is None:
+            break
+        event["eventID"] = uuid5(NAMESPACE_URL, f"count {member} {found.id} {next(numbers)}").urn
+        try:
+            done = await capture_file(session, msgspec.json.encode(event), options)
+            break
+        except TransactionRejected as error:
+            if error.code != EVENT_EXISTS:
+                raise
     text = "the count agrees with the ledger"
-    if event is not None:
-        options = await default_options(session)
-        done = await capture_file(session, msgspec.json.encode(event), options)
+    if difference:
         change = "wrote off {}" if difference < 0 else "took {} back into stock"
         if not options.binding:
             change = "only recorded a difference of {} (gateway.epcis_policy)"
@@ -171,7 +185,6 @@ def _correction(
     event: dict[str, Any] = {
         "@context": ["https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"],
         "type": "ObjectEvent",
-        "eventID": uuid4().urn,
         "eventTime": dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"),
         "eventTimeZoneOffset": "+00:00",
         "quantityList": [amount | ({"uom": found.lot.unit} if found.lot.unit else {})],

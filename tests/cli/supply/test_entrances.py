@@ -2,7 +2,8 @@
 
 import json
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count, takewhile
@@ -16,9 +17,9 @@ from ledger.ids import event_category
 from ledger.prepare import prepare
 from ledger.schema.goods import EVENT, EventEntry, SupplyCapture
 from ledger.state import decoded
-from testnet.goods import events
+from testnet.goods import events, names
 from testnet.goods.events import Event
-from tests.cli.supply_commands import SupplyCommands
+from tests.cli.supply_commands import EXPIRY, PRODUCT, SupplyCommands
 from tests.support import outsiders
 from tests.support.outsiders import AT_MS, CUSTOMER, STRANGER
 from tests.support.waiting import until
@@ -158,6 +159,34 @@ def test_settings_do_not_apply_to_other_members(
     assert stored(cli)[-1] == "public commissioning"
 
 
+@contextmanager
+def timed_out(cli: SupplyCommands, arrival: str, *command: object) -> Iterator[None]:
+    """Lets a command time out. Its events reach the node just before the next transaction, or if
+    their `arrival` is "last", before a commissioning that follows the `with` block."""
+    node = cli.command_node
+    submit, delayed = node.submit_many, list[tuple[bytes, Sequence[bytes]]]()
+
+    async def delay(submissions: Submissions) -> list[bytes | Exception]:
+        prepared = prepare(submissions[0][0], node.genesis.parameters)
+        if not isinstance(prepared.actions[-1], SupplyCapture):
+            return await submit(submissions)
+        delayed[:] = submissions
+        return [prepared.id]
+
+    async def deliver_first(submissions: Submissions) -> list[bytes | Exception]:
+        await submit(delayed)
+        return await submit(submissions)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node, "submit_many", delay)
+        assert "run the same command again" in cli.fails("supply", *command, "--timeout", 2)["fix"]
+        assert delayed
+        patch.setattr(node, "submit_many", submit if arrival == "last" else deliver_first)
+        yield
+        patch.setattr(node, "submit_many", deliver_first)
+        cli.commission()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("arrival", ["after the lookup", "last"])
 @pytest.mark.parametrize(
@@ -172,7 +201,6 @@ def test_settings_do_not_apply_to_other_members(
 )
 def test_capture_that_times_out_and_is_repeated_is_stored_once(
     cli: SupplyCommands,
-    monkeypatch: pytest.MonkeyPatch,
     wallet: str,
     visibility: str,
     entrance: str,
@@ -180,27 +208,20 @@ def test_capture_that_times_out_and_is_repeated_is_stored_once(
 ) -> None:
     # No custody rule would reject a second copy of an inspection.
     event = events.receiving(US, cli.delivered(), AT_MS + 3) | {"bizStep": "inspecting"}
-    node, before = cli.command_node, len(stored(cli))
-    submit, delayed = node.submit_many, list[tuple[bytes, Sequence[bytes]]]()
-
-    async def delay(submissions: Submissions) -> list[bytes | Exception]:
-        prepared = prepare(submissions[0][0], node.genesis.parameters)
-        if not isinstance(prepared.actions[-1], SupplyCapture):
-            return await submit(submissions)
-        delayed[:] = submissions
-        return [prepared.id]
-
-    async def deliver_first(submissions: Submissions) -> list[bytes | Exception]:
-        await submit(delayed)
-        return await submit(submissions)
-
-    monkeypatch.setattr(node, "submit_many", delay)
-    options = ("--visibility", visibility, "--timeout", 2, "--as", wallet)
-    error = cli.fails("supply", "capture", cli.document(event), *options)
-    assert "run the same command again" in error["fix"]
-    assert delayed
-    monkeypatch.setattr(node, "submit_many", submit if arrival == "last" else deliver_first)
-    assert ENTRANCES[entrance](cli, event, {"visibility": visibility}) is None
-    monkeypatch.setattr(node, "submit_many", deliver_first)
-    cli.commission()
+    before, options = len(stored(cli)), ("--visibility", visibility, "--as", wallet)
+    with timed_out(cli, arrival, "capture", cli.document(event), *options):
+        assert ENTRANCES[entrance](cli, event, {"visibility": visibility}) is None
     assert [each.split()[1] for each in stored(cli)[before:]] == ["inspecting", "commissioning"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("arrival", ["after the lookup", "last"])
+def test_count_that_times_out_and_is_repeated_is_written_off_once(
+    cli: SupplyCommands, arrival: str
+) -> None:
+    lot = names.lot(PRODUCT, arrival[:4])
+    cli.capture("manufacturer", events.making("manufacturer", lot, "100", "", EXPIRY, AT_MS))
+    command = ("count", lot, 93, "--as", "manufacturer")
+    with timed_out(cli, arrival, *command):
+        cli.ok("supply", *command)
+    assert cli.ok("supply", *command)["difference"] == 0

@@ -198,7 +198,7 @@ async def test_parties_track_a_hidden_pack_whose_serial_number_is_never_stored(
     for member, event in steps:
         file.write_bytes(written(event))
         done = hidden.run(
-            *("supply", "capture", file, "--visibility", "parties"),
+            *("supply", "capture", file, "--binding", "--visibility", "parties"),
             *("--node", member, "--as", member, "--json"),
         ).document
         await hidden.wait_for_agreement(done["height"])
