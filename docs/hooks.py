@@ -91,6 +91,8 @@ def settings() -> Iterator[str]:
 def errors() -> Iterator[str]:
     yield "# Error codes"
     yield "## Command errors"
+    yield "With `--json`, a command prints an `error` object to stderr, with one of these numbers."
+    yield "Scripts should use its `code` and `field`, which are the API's if a request failed."
     for number, error in sorted(ERRORS.items()):
         yield f"### {number}: {error.cause}"
         yield f"Default code: `{error.code}`. Exit status: {error.kind.exit_code}."

@@ -7,12 +7,14 @@ while the first attempt is still waiting for a quorum.
 
 import asyncio
 import hmac
+import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from http import HTTPStatus
 from itertools import chain, groupby
 from typing import Any, BinaryIO, Final
 
+from chain.errors import InvalidMessage
 from chain.transaction import APPROVALS_MAX
 from cli.importing.spool import ORGANIZATION, Row, Spool
 from client.errors import ApiError
@@ -86,7 +88,7 @@ class Sender:
             while found := spool.run(select):
                 ((name, place, problem),) = found
                 spool.move(name, "waiting", "done")
-                spool.reject(place, problem)
+                spool.reject(place, InvalidMessage(*json.loads(problem)))
                 self._advance()
 
     async def _by_owner(self) -> None:
@@ -152,9 +154,9 @@ class Sender:
                 if code == _KNOWN and row.name not in known:
                     known.add(row.name)
                     continue
-                where = f" at {place[2]}" if place and place[2] else ""
+                field = place[2] if place and place[2] else ""
                 cycle = next(each for each in cycles if row in each)
-                self._fail(row, cycle, code, f"{code}{where}: {issue['details']['text']}")
+                self._fail(row, cycle, InvalidMessage(code, field, issue["details"]["text"]))
 
     async def _commit(self, rows: list[Row], known: set[str]) -> list[Any]:
         """Posts `rows` as one FHIR transaction, and returns the issues if the gateway rejects it.
@@ -195,9 +197,10 @@ class Sender:
         entry: Resource = {"resource": resource, "request": request}
         return entry | {"fullUrl": row.name} if row.type == "Binary" else entry
 
-    def _fail(self, row: Row, cycle: list[Row], code: str, problem: str) -> None:
+    def _fail(self, row: Row, cycle: list[Row], problem: InvalidMessage) -> None:
         """Removes the rejected resource `row` from the import, along with those that depend on it,
-        such as the others in its `cycle` of references. `code` and `problem` describe the error."""
+        such as the others in its `cycle` of references."""
+        code = problem.code
         is_erased = code.endswith(".erased")
         if not self._spool.queued([row]):
             return
@@ -205,19 +208,20 @@ class Sender:
             self._finish(row, "deleted")
             return
         rows = [row] if is_erased else cycle
-        failed: Iterator[tuple[Row, str]] = ((each, problem) for each in rows)
+        failed: Iterator[tuple[Row, InvalidMessage]] = ((each, problem) for each in rows)
         if code == "patient.erased" or any(each.name == row.owner for each in rows):
             # The patient's other resources could be misfiled, or register an erased patient again.
-            rest = "import.patient_rejected: the resource's Patient was rejected"
+            rest = InvalidMessage("import.patient_rejected", cause="its Patient was rejected")
             failed = chain(failed, ((each, rest) for each in self._spool.of_owner(row.owner)))
-        for each, text in failed:
+        for each, error in failed:
             if is_erased:
                 self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", each.name)
                 self._finish(each, "erased")
             elif code in _MAY_PASS:
-                self._spool.move(each.name, "queued", "waiting", text)
+                stored = json.dumps((error.code, error.field, error.cause))
+                self._spool.move(each.name, "queued", "waiting", stored)
             elif self._spool.move(each.name, "queued", "done"):
-                self._spool.reject(each.place, text)
+                self._spool.reject(each.place, error)
                 self._advance()
 
     def _finish(self, row: Row, outcome: str) -> None:

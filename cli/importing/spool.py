@@ -43,8 +43,8 @@ from gateway.fhir.supported import SUPPORTED
 
 ORGANIZATION: Final = ""
 """The owner recorded for the organization's own resources. Other owners are patients."""
-Report = Callable[[str, str], None]
-"""A function that receives a rejected resource's input location, and the error's code and text."""
+Report = Callable[[str, InvalidMessage], None]
+"""A function that receives a rejected resource's input location, and the error."""
 # `load` has already validated the input, so this decoder need not be strict.
 _DECODER: Final = json.JSONDecoder(parse_float=Number, parse_int=Number)
 
@@ -149,7 +149,7 @@ class Spool:
     def count(self, condition: str) -> int:
         return int(self.run(f"SELECT count(*) FROM resource WHERE {condition}")[0][0])
 
-    def reject(self, place: str, problem: str) -> None:
+    def reject(self, place: str, problem: InvalidMessage) -> None:
         self.counts["rejected"] += 1
         self._report(place, problem)
 
@@ -162,7 +162,7 @@ class Spool:
                     self._add(item)
                 except InvalidMessage as error:
                     self._is_incomplete = True
-                    self.reject(item.place, f"{error.code}: {error.cause}")
+                    self.reject(item.place, InvalidMessage(error.code, cause=error.cause))
                 advance()
         self.run(_RESOLVE)
         before = None
@@ -174,7 +174,8 @@ class Spool:
         for (name,) in self._db.execute("SELECT name FROM reused"):
             for each in self.of_owner(name):
                 self.move(each.name, "queued", "done")
-                self.reject(each.place, "import.reused_id: different people have the Patient's id")
+                cause = "different people have the Patient's id"
+                self.reject(each.place, InvalidMessage("import.reused_id", cause=cause))
 
     def _name(self, kind: str, key: str) -> str:
         # 40 digits, because ids of 32 or 64 are the gateway's own.
@@ -303,7 +304,7 @@ class Spool:
 
     def move(self, name: str, before: str, after: str, problem: str | None = None) -> bool:
         """Changes the import state of the resource `name`, such as from `new` to `queued`. Returns
-        False if its state is not `before`. `problem` is an error message to store with it."""
+        False if its state is not `before`. `problem` is an error, as JSON, to store with it."""
         update = "UPDATE resource SET state = ?, problem = ? WHERE name = ? AND +state = ?"
         return bool(self.run(f"{update} RETURNING 1", after, problem, name, before))
 

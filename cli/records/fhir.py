@@ -1,6 +1,7 @@
 """`medlock fhir`: loads the records of another FHIR server."""
 
 import hmac
+import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -10,11 +11,12 @@ from typing import BinaryIO
 import apsw
 import click
 
+from chain.errors import InvalidMessage
 from cli.error_mapping import explain
 from cli.importing.files import data_files
 from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
-from cli.output import Bar, one_line, print_document, print_progress
+from cli.output import Bar, one_line, print_document, print_progress, wants_json
 from cli.session import Session, member_command
 from client.errors import ApiError
 from node.operator.errors import ImportIncomplete, InvalidArgument, NoTemporarySpace
@@ -39,8 +41,9 @@ async def import_command(session: Session, path: Path, source: str) -> None:
     if not data_files(path):
         raise InvalidArgument(f"{path} contains no .ndjson, .jsonl or .json files")
 
-    def report(place: str, problem: str) -> None:
-        print_progress(one_line(f"{place}: {problem}"))
+    def report(place: str, error: InvalidMessage) -> None:
+        line = {"place": place, "code": error.code, "field": error.field, "cause": error.cause}
+        print_progress(json.dumps(line) if wants_json() else one_line(f"{place}: {error}"))
 
     try:
         with closing(Spool(source, report)) as spool:

@@ -88,7 +88,11 @@ class Importer:
     async def counts(self, *rejected: str) -> dict[str, Any]:
         """Imports, checks the places and codes of the rejections, and returns what was counted."""
         outcome = await self.run()
-        listed = [it.split(": ")[:2] for it in outcome.err.splitlines() if not it.startswith("{")]
+        listed = [
+            (it["place"], f"{it['code']} at {it['field']}".removesuffix(" at "))
+            for it in map(json.loads, outcome.err.splitlines())
+            if "error" not in it
+        ]
         assert sorted(f"{place} {code.split()[0]}" for place, code in listed) == sorted(rejected)
         assert outcome.code == bool(rejected), outcome.err
         return {name: count for name, count in outcome.document.items() if count}
@@ -549,7 +553,7 @@ def test_memory_does_not_grow_with_the_input(
         (tmp_path / name).write_text("\n".join(map(json.dumps, lines)))
 
         def arrange() -> None:
-            spool = Spool("old", lambda _, code: rejected.append(code))
+            spool = Spool("old", lambda _, error: rejected.append(error.code))
             with closing(spool), tempfile.TemporaryFile() as journal:
                 spool.load(tmp_path, lambda: None)
                 sender = sending.Sender(spool, accepting, b"", journal, lambda: None)
@@ -561,7 +565,7 @@ def test_memory_does_not_grow_with_the_input(
     peak(1)
     assert peak(1_200) < peak(400) + 40_000
     assert peak(1, 100_000_000) < 4 * files.RESOURCE_BYTES_MAX
-    assert [each.split(":")[0] for each in rejected] == ["json.too_large"]
+    assert rejected == ["json.too_large"]
 
 
 @pytest.mark.long
