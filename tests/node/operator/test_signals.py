@@ -35,9 +35,13 @@ BLOCK_LOG = "logging.basicConfig(); logging.root.handlers[0].acquire()"
     ("before", "after", "exit_code"),
     [
         ("", "await stopped.wait()", 0),
-        ("", "await asyncio.Event().wait()", StopTimeout.exit_code),
-        ("", "hang()", StopTimeout.exit_code),
-        ("threading.Thread(target=hang).start()", "await stopped.wait()", StopTimeout.exit_code),
+        ("", "await asyncio.Event().wait()", StopTimeout.kind.exit_code),
+        ("", "hang()", StopTimeout.kind.exit_code),
+        (
+            "threading.Thread(target=hang).start()",
+            "await stopped.wait()",
+            StopTimeout.kind.exit_code,
+        ),
         (BLOCK_LOG, "hang()", -signal.SIGALRM),
     ],
     ids=["nothing", "a task", "the event loop", "a thread", "the log"],

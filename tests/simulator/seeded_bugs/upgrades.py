@@ -147,7 +147,7 @@ def _newest_rules(patch: pytest.MonkeyPatch) -> None:
 
 def _not_checked_again(patch: pytest.MonkeyPatch) -> None:
     def relabelled(prepared: Prepared, parameters: Parameters) -> Prepared:
-        return structs.replace(prepared, rules_version=parameters.rules_version)
+        return structs.replace(prepared, parameters=parameters)
 
     patch.setattr("node.blocks.active_parameters.prepare_again", relabelled)
 
