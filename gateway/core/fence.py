@@ -6,8 +6,7 @@ the ledger rejects it once the token has changed. After a start or an unknown ou
 replaces the token before the next lookup, so an earlier write is either found or never committed.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import BuiltTransaction
@@ -28,9 +27,6 @@ SUPERSEDED: Final = NodeWarning(
     "run one gateway for each member: stop one of the two nodes, and restart the other",
 )
 _PREFIX_BYTES: Final = TOKEN_BYTES // 2
-_ATTEMPTS_MAX: Final = 3
-
-T = TypeVar("T")
 
 
 class _Superseded(Busy):
@@ -67,17 +63,6 @@ class Fence:
                     await self._replace()
         await self._index_status.wait_until_resumed()
         return token
-
-    async def run(self, write: Callable[[bytes], Awaitable[T]]) -> T:
-        """Calls `write` with the token, and starts over if the token is replaced meanwhile. Raises
-        `Busy` if that keeps happening."""
-        for _ in range(_ATTEMPTS_MAX):
-            try:
-                return await write(await self.token())
-            except Rejected as rejection:
-                if rejection.code != FENCED:
-                    raise
-        raise Busy("gateway.busy", "other writes keep timing out, which makes this one start over")
 
     async def send(self, built: BuiltTransaction, token: bytes, timeout_s: float) -> Committed:
         """Commits a transaction that carries `token`. Raises `Rejected` with the code `FENCED` if

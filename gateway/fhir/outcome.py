@@ -214,8 +214,6 @@ def _fix_for(why: Why) -> str:
 
 def _kind_of(error: Rejected) -> Kind:
     """Narrows the kind of a rejection where FHIR prescribes another status than 422 (R4 §3.1.0)."""
-    if error.code == "gateway.fenced":
-        return Kind.UNAVAILABLE
     for kind, codes in ((Kind.GONE, _GONE), (Kind.CONFLICT, _CONFLICTS), (Kind.DENIED, _FORBIDDEN)):
         if error.code in codes:
             return kind

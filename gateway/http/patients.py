@@ -1,10 +1,9 @@
 """Routes for patient identities: duplicates, merges, separations and joins."""
 
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from aiohttp import web
 from msgspec import Meta
@@ -17,6 +16,7 @@ from gateway.http.app_keys import CHAIN, IDENTITY_FEEDS, REPAIRS, RESOURCES
 from gateway.http.records import read_problem
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
+from gateway.repository.writes import retry_lost_races
 from ledger.ids import owner_of
 from ledger.schema.fields import CaseId
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStatus
@@ -28,6 +28,7 @@ from node.api.server.parameters import cursor
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Router, responds_with
 
+T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 CHOSEN_MAX: Final = 1_024
 PATIENT_ROUTES: Final = Router()
@@ -181,8 +182,7 @@ async def merge_patients(call: Call) -> web.Response:
             *pair, None if is_feed else caller.principal, token
         )
 
-    with _as_problems():
-        return _proposed(call, await store.fence.run(merge))
+    return _proposed(call, await _propose(call, merge))
 
 
 @PATIENT_ROUTES.route(
@@ -201,10 +201,9 @@ async def join_patients(call: Call) -> web.Response:
     patient has either agreed or had time to object.
     """
     body = from_document(Merge, await read_document(call.request))
-    store, caller = call.request.app[RESOURCES], call.authenticated.principal
+    caller = call.authenticated.principal
     join = partial(call.request.app[REPAIRS].join, body.patient, body.into, caller)
-    with _as_problems():
-        return _proposed(call, await store.fence.run(join))
+    return _proposed(call, await _propose(call, join))
 
 
 def _proposed(call: Call, change: bytes) -> web.Response:
@@ -226,12 +225,11 @@ async def separate_patients(call: Call) -> web.Response:
     A privacy officer must approve. The gateway then moves the second person's records.
     """
     body = from_document(Separate, await read_document(call.request))
-    store, caller = call.request.app[RESOURCES], call.authenticated.principal
+    caller = call.authenticated.principal
     separate = partial(
         call.request.app[REPAIRS].separate, body.patient, body.other, body.records, caller
     )
-    with _as_problems():
-        proposed = await store.fence.run(separate)
+    proposed = await _propose(call, separate)
     return call.reply(ProposedSeparation(*proposed))
 
 
@@ -245,10 +243,14 @@ def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
         return records if all(each is None or each.permit for each in decisions) else None
 
 
-@contextmanager
-def _as_problems() -> Iterator[None]:
+async def _propose(call: Call, propose: Callable[[bytes], Awaitable[T]]) -> T:
+    """Calls `propose` with the fencing token, and again if the token is replaced meanwhile."""
+
+    async def attempt() -> T:
+        return await propose(await call.request.app[RESOURCES].fence.token())
+
     try:
-        yield
+        return await retry_lost_races(attempt)
     except AnotherPerson as other:
         raise _identity_conflict(other) from None
     except ReadError as error:

@@ -20,9 +20,9 @@ from gateway.repository.inputs import Inputs
 from gateway.repository.patient_searches import log_search
 from gateway.repository.resolving import opened_resource, resolve_record
 from gateway.repository.resources import FoundVersion
-from gateway.repository.search_results import ATTEMPTS_MAX, find, index_batch
+from gateway.repository.search_results import find, index_batch
 from gateway.repository.transactions import StepResult, Transaction
-from gateway.repository.writes import Writes
+from gateway.repository.writes import Writes, retry_lost_races
 from node.backend import Busy
 
 
@@ -76,13 +76,7 @@ class Repository(Context):
         Raises `FhirProblem`, `InvalidMessage`, `ReadError` or `Rejected` if nothing was written,
         and `Busy` or `NoQuorum` if the writes must be sent again.
         """
-        for _ in range(ATTEMPTS_MAX - 1):
-            try:
-                return await self._attempt(writes)
-            except Exception as error:
-                if not await writes.lost_race(error):
-                    raise
-        return await self._attempt(writes)
+        return await retry_lost_races(partial(self._attempt, writes), writes.lost_race)
 
     async def _attempt(self, writes: Writes) -> list[StepResult]:
         store = self.store

@@ -1,8 +1,8 @@
-"""What a caller passes to `Repository.transact`."""
+"""What a caller passes to `Repository.transact`, and when a write starts over."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar
 
 from chain.errors import Rejected
 from gateway.core.fence import FENCED
@@ -14,7 +14,10 @@ from gateway.repository.context import Context
 from gateway.repository.patching import as_updates
 from gateway.repository.patient_entries import with_corrections
 from gateway.repository.transactions import Transaction
+from node.backend import Busy
 
+T = TypeVar("T")
+_ATTEMPTS_MAX: Final = 3
 LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists", FENCED})
 """The ledger's error codes for a write that lost a race. The winning write may be an earlier
 request with the same idempotency key."""
@@ -55,7 +58,31 @@ class EntryWrites:
         return await context.in_thread(lambda: transaction(targeted()))
 
     async def lost_race(self, error: Exception) -> bool:
-        return isinstance(error, Rejected) and error.code in LOST_RACE
+        return await _lost_race_on_ledger(error)
+
+
+async def _lost_race_on_ledger(error: Exception) -> bool:
+    return isinstance(error, Rejected) and error.code in LOST_RACE
+
+
+async def retry_lost_races(
+    attempt: Callable[[], Awaitable[T]],
+    lost_race: Callable[[Exception], Awaitable[bool]] = _lost_race_on_ledger,
+) -> T:
+    """Calls `attempt`, and starts over a few times if `lost_race` holds for its error. Raises the
+    last attempt's error, or `Busy` if its fencing token was replaced."""
+    for _ in range(_ATTEMPTS_MAX - 1):
+        try:
+            return await attempt()
+        except Exception as error:
+            if not await lost_race(error):
+                raise
+    try:
+        return await attempt()
+    except Rejected as rejection:
+        if rejection.code != FENCED:
+            raise
+    raise Busy("gateway.busy", "other writes keep timing out, which makes this one start over")
 
 
 def _depends_on_lookup(entries: Sequence[Entry]) -> bool:

@@ -107,6 +107,7 @@ async def ask(ward: Ward, method: str, path: str, resource: Any = None, **more: 
     reply = await ward.harness.a.ask(method, path, **body, **more)
     done = {204, 404, 410} if method == "DELETE" else {200, 201}
     assert reply.status in {*done, 503}, reply.body
+    assert ("Retry-After" in reply.headers) == (reply.status == 503)
     return reply.status != 503
 
 
@@ -166,6 +167,12 @@ IMPORT = {
 PATCH = [{"op": "add", "path": "/active", "value": True}]
 AS_PATCH = {"Content-Type": "application/json-patch+json"}
 IF_NONE, KEY = {"If-None-Exist": "identifier=7"}, {"Idempotency-Key": "first"}
+BINARY = {
+    "resourceType": "Binary",
+    "contentType": "text/plain",
+    "securityContext": {"reference": "Patient/given"},
+    "data": "eA==",
+}
 WRITES = {
     # How to prepare the write, and how many patients, record versions and repairs it adds.
     "numbered Patient": (fhir("POST", "/Patient", patient("Doe")), 1, 1, 0),
@@ -177,6 +184,7 @@ WRITES = {
     "update by client ID": (fhir("PUT", "/Practitioner/given", DOCTOR | {"id": "given"}), 0, 1, 0),
     "delete by client ID": (fhir("DELETE", "/Practitioner/given"), 0, 1, 0),
     "idempotency key": (fhir("POST", "/Practitioner", DOCTOR, headers=KEY), 0, 1, 0),
+    "Binary": (fhir("POST", "/Binary", BINARY, headers=KEY, given=patient("Doe")), 0, 1, 0),
     "import": (fhir("POST", "", IMPORT, who="service"), 1, 2, 0),
     "HL7 v2 admission": (hl7v2(adt("A01", 2, pid("3", "Doe^Jo"), "V1")), 1, 2, 0),
     "HL7 v2 result": (hl7v2(oru(2, pid(), "O1", K=4)), 0, 2, 0),

@@ -17,10 +17,9 @@ from aiohttp import web
 from client.crypto.category import CategoryKey
 from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.crypto.label import encode_label
-from client.fhir_json import canonical
 from gateway.fhir.bundles import Request, location
 from gateway.fhir.identity import record_id
-from gateway.fhir.meta import with_server_elements, without_server_elements
+from gateway.fhir.meta import with_server_elements
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.references import relative
@@ -28,7 +27,7 @@ from gateway.http.fhir.binary_parts import BinaryParts, head_and_tail
 from gateway.http.fhir.context import RequestContext, resource_response, version_headers
 from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
 from gateway.http.fhir.reads import version_in_path
-from gateway.http.fhir.writes import check_query, valid_resource
+from gateway.http.fhir.writes import check_query, commit_body
 from gateway.index.record_index import IndexItem
 from gateway.records.writing import Draft
 from gateway.repository.errors import unknown
@@ -76,25 +75,8 @@ async def create(context: RequestContext) -> web.Response:
     check_query(context)
     media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
-        return await _create_resource(context)
+        return await commit_body(context, Request("POST", "Binary"))
     return await _create_raw(context, media_type)
-
-
-async def _create_resource(context: RequestContext) -> web.Response:
-    resource = await context.body(partial(valid_resource, Request("POST", "Binary")))
-    resource, destination = await context.repository.plan_upload(resource)
-    owner = destination.owner
-    bare = without_server_elements(resource)
-    record = new_record_id(owner, context.store.chain.random(16))
-    content = canonical(bare)
-    async with context.store.record_index.being_written([record]):
-        written = await context.store.writer.write(
-            [destination],
-            lambda draft: draft.put(destination, content, record),
-            actor=context.caller.requester.principal,
-        )
-        key = await context.store.writer.key_for(owner, destination.category)
-        return await _created(context, record, written.committed.height, key, bare)
 
 
 async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
@@ -253,9 +235,8 @@ async def _created(
     block = await context.in_thread(lambda: context.store.chain.block(height))
     assert block is not None, "a committed block is missing from the store"
     at_ms = block.header.timestamp_ms
-    shown = {name: value for name, value in described.items() if name != "data"}
     name = key.name
-    item = IndexItem(record, 1, name.category, name.author, at_ms, shown)
+    item = IndexItem(record, 1, name.category, name.author, at_ms, described)
     await context.in_thread(lambda: context.store.record_index.add([item]))
     fhir_id = record_id(record)
     headers = {
@@ -265,7 +246,7 @@ async def _created(
     if context.prefer.returns == "minimal":
         return web.Response(status=201, headers=headers)
     return resource_response(
-        with_server_elements(shown, fhir_id, 1, at_ms, context.source), 201, headers
+        with_server_elements(described, fhir_id, 1, at_ms, context.source), 201, headers
     )
 
 

@@ -209,7 +209,7 @@ FHIR_ROUTES: Final = (
         "Create a Binary from a resource or raw bytes",
         as_handler(binaries.create),
         fhir("c", "Binary"),
-        (_CREATED,),
+        (_CREATED, _EXISTING),
         (*_JSON_BODY, Media("*/*", _OCTETS)),
     ),
     *(

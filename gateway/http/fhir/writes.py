@@ -38,12 +38,12 @@ async def create(context: RequestContext) -> web.Response:
         condition = urlencode(context.query) or None
     else:
         check_query(context)
-    return await _commit_body(context, Request("POST", resource_type, if_none_exist=condition))
+    return await commit_body(context, Request("POST", resource_type, if_none_exist=condition))
 
 
 async def update(context: RequestContext) -> web.Response:
     """Handles `PUT Type/id` and `PUT Type?condition`."""
-    return await _commit_body(context, _request(context, "PUT", "update"))
+    return await commit_body(context, _request(context, "PUT", "update"))
 
 
 async def patch(context: RequestContext) -> web.Response:
@@ -85,21 +85,18 @@ def check_query(context: RequestContext) -> None:
         raise reads.unknown_parameter()
 
 
-def valid_resource(request: Request, body: Value) -> Resource:
-    """Returns the resource in the `body` of a create or update. Raises `FhirProblem` if it does not
-    match the URL (400) or is invalid (422). Blocking."""
-    resource = as_resource(body, request.type)
-    if request.id is not None and resource.get("id") != request.id:
-        text = "the id does not match the URL"
-        raise problem(400, "fhir.wrong_id", text, f"{request.type}.id", code="value")
-    if (error := validate(resource)) is not None:
-        raise error
-    return resource
+async def commit_body(context: RequestContext, request: Request) -> web.Response:
+    """Commits the resource in the body of a create or update. Raises `FhirProblem` if it does not
+    match the URL (400) or is invalid (422)."""
 
-
-async def _commit_body(context: RequestContext, request: Request) -> web.Response:
     def parsed(body: Value) -> EntryWrites:
-        return EntryWrites([SingleWrite(0, None, valid_resource(request, body), request)])
+        resource = as_resource(body, request.type)
+        if request.id is not None and resource.get("id") != request.id:
+            text = "the id does not match the URL"
+            raise problem(400, "fhir.wrong_id", text, f"{request.type}.id", code="value")
+        if (error := validate(resource)) is not None:
+            raise error
+        return EntryWrites([SingleWrite(0, None, resource, request)])
 
     return await _commit(context, await context.body(parsed))
 

@@ -190,7 +190,3 @@ class Caller:
 
     def may(self, scope: Scope) -> bool:
         return scope in self.scopes
-
-    def has_fhir_scope(self, permissions: str, resource_type: str) -> bool:
-        """Returns whether the caller has all FHIR `permissions` for `resource_type`."""
-        return FhirNeed(permissions, resource_type).met(self.scopes, None)

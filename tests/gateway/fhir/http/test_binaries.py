@@ -47,8 +47,11 @@ async def test_creates_and_deletes_a_binary_as_a_resource(harness: Harness) -> N
         "securityContext": {"reference": f"Patient/{pseudonym.hex()}"},
         "data": b64encode(b"as it is").decode(),
     }
-    made = await harness.a.post("/Binary", resource)
+    key = {"Idempotency-Key": "first"}
+    made = await harness.a.post("/Binary", resource, headers=key)
     assert made.status == 201, made.body
+    repeated = await harness.a.post("/Binary", resource, headers=key)
+    assert (repeated.status, repeated.document) == (200, made.document)
     path = f"/Binary/{made.document['id']}"
     assert (await harness.a.get(path)).body == b"as it is"
     deleted = await harness.a.delete(path)
