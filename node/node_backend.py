@@ -21,6 +21,7 @@ from node.blocks.references import erased_by
 from node.blocks.stall import explain_stall
 from node.health.condition import Reason
 from node.member import MemberNode
+from node.operator.config import NodeConfig
 from node.validators.sets import RemovalStatus
 from node.workers import CHOSEN, run_sized, using
 from p2p.mesh import Channel
@@ -34,9 +35,10 @@ BACKLOG_S: Final = 1.0
 
 
 class NodeBackend:
-    def __init__(self, node: MemberNode) -> None:
+    def __init__(self, node: MemberNode, config: NodeConfig | None = None) -> None:
         parts = node.parts
         self._node = node
+        self._config = config or NodeConfig()
         self.me = parts.me
         self.version = parts.software.name
         self.genesis = parts.genesis
@@ -250,6 +252,8 @@ class NodeBackend:
             "warnings": [asdict(each) for each in node.health.warnings()],
             "rules": self._rules(),
             "tables": [each.document() for each in self.tables],
+            "epcis_policy": self._config.gateway_epcis_policy,
+            "epcis_visibility": self._config.gateway_epcis_visibility,
             "gateway": gateway.document() if gateway is not None and node.is_member() else None,
             "version": self.version,
             "native_library": node.admission.batch_verifier is not None,

@@ -93,6 +93,7 @@ class NodeStatus(TypedDict):
     `reasons` lists why the node is not ready. `tables` shows how full each of its size-limited
     queues and caches is. `rules` has the rules version and each peer's software version.
     `native_library` is true if the node verifies signatures in batches. Hashes are in hex.
+    `epcis_policy` and `epcis_visibility` are the member's defaults for captured events.
     """
 
     chain_id: str
@@ -121,6 +122,8 @@ class NodeStatus(TypedDict):
     warnings: list[dict[str, Any]]
     rules: dict[str, Any]
     tables: list[dict[str, Any]]
+    epcis_policy: str
+    epcis_visibility: str
     gateway: dict[str, Any] | None
     version: str
     native_library: bool

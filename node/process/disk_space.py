@@ -167,8 +167,8 @@ class DiskAwareBackend(NodeBackend):
     """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
     governance, erasure and access to records."""
 
-    def __init__(self, node: MemberNode, space: DiskSpace) -> None:
-        super().__init__(node)
+    def __init__(self, node: MemberNode, config: NodeConfig, space: DiskSpace) -> None:
+        super().__init__(node, config)
         self._space = space
         self.health.warning_sources.append(space.warnings)
 

@@ -112,10 +112,9 @@ class CommandNode(Solo):
             "warnings": [],
             "rules": {"version": 1, "activation": None, "nodes": []},
             "tables": [],
-            "gateway": {
-                "epcis": self.gateway.supply.document(),
-                "failures": self.gateway.failures.document(),
-            },
+            "epcis_policy": "binding" if self.gateway.supply.binding else "recording",
+            "epcis_visibility": self.gateway.supply.visibility,
+            "gateway": {"failures": self.gateway.failures.document()},
         }
 
     async def submit_many(

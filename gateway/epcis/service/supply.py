@@ -126,11 +126,9 @@ class Supply:
             yield table.usage()
 
     def document(self) -> dict[str, Any]:
-        """Returns the `gateway.epcis` section of the node status. Commands apply its settings."""
+        """Returns the `gateway.epcis` section of the node status."""
         seen, settled, indexed = self.indexer.progress
         return {
-            "policy": "binding" if self.binding else "recording",
-            "visibility": self.visibility,
             "events": indexed,
             "awaited_event": settled + 1 if settled < seen else None,
             "subscriptions": len(self.subscriptions),
