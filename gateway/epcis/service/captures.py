@@ -162,13 +162,14 @@ class Captures:
     ) -> tuple[list[PlannedEvent], list[JobError], bytes | None]:
         """Commits a job's events. Returns the captured events, errors for the others, and the
         record that keeps the file of an intake."""
-        captured, errors = [], []
+        captured, errors, record = [], [], None
         for events in [job.to_do] if job.behaviour == "rollback" else [(it,) for it in job.to_do]:
             outcome = await _with_retries(partial(capture_events, self._ledger, events))
             captured += [each.event for each in outcome.captured]
+            record = outcome.record
             if outcome.failure is not None:
                 errors.append(_error_of(outcome.failure, events))
-        return captured, errors, outcome.record
+        return captured, errors, record
 
 
 async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
