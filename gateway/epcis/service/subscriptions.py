@@ -40,6 +40,7 @@ from gateway.epcis.service.stored_queries import (
     SUBSCRIPTION_ID_BYTES,
     TARGET_CHARACTERS_MAX,
     TOKEN_CHARACTERS_MAX,
+    NamedQuery,
     Subscription,
 )
 from ledger import queries as ledger_queries
@@ -126,6 +127,8 @@ class Subscriptions:
             if self._queries.find(each.query) is not None:
                 self._subscriptions[each.id] = each
                 self._queue.put_nowait(each.id)
+            elif self._queries.has_damaged:
+                self._subscriptions[each.id] = each  # It waits for `create_query`.
 
     def __len__(self) -> int:
         return len(self._subscriptions)
@@ -245,6 +248,14 @@ class Subscriptions:
         task = self._tasks.pop(subscription.id, None)
         if task is not None:
             task.cancel()
+
+    async def create_query(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
+        """Creates a named query. If it replaces a damaged one, its subscriptions resume."""
+        async with self._changing:
+            query = await self._queries.create(caller, document)
+            for each in self.of_query(query.name):
+                self._queue.put_nowait(each.id)
+        return query
 
     async def delete_query(self, name: str) -> None:
         """Deletes the named query and all subscriptions to it."""

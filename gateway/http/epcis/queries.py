@@ -19,7 +19,7 @@ async def listed(context: RequestContext) -> web.Response:
 
 async def create(context: RequestContext) -> web.Response:
     document = await context.document()
-    query = await context.supply.queries.create(context.caller, document)
+    query = await context.supply.subscriptions.create_query(context.caller, document)
     location = f"{context.base}/queries/{query.name}"
     return json_response(context, query.to_json(), 201, {"Location": location})
 

@@ -329,6 +329,28 @@ async def test_scheduled_delivery_repeats_nothing_after_the_index_is_rebuilt(
     assert receiver.ids == [event_id(1)]
 
 
+async def test_subscription_resumes_when_its_damaged_query_is_created_again(
+    hospitals: Hospitals, tmp_path: Path, receiver: Receiver
+) -> None:
+    recording = EpcisSettings(binding=False, hosts=("127.0.0.1",))
+    async with served(hospitals, tmp_path, epcis=recording) as harness:
+        client, solo, session = EpcisClient(harness.b), harness.b.solo, harness.b.session
+        await subscribed(client, receiver)
+        name = (await client.get("/queries")).document[0]["name"]
+        with harness.b.gateway.database.writing() as rows:
+            rows.run("UPDATE item SET sealed = ? WHERE namespace = 'queries'", (b"damaged",))
+        await harness.b.stop()
+        async with hospital(
+            hospitals, tmp_path, solo, "hospital-b", session, recording
+        ) as harness.b:
+            client = EpcisClient(harness.b)
+            harness.clock.now_s += 1
+            await client.captured(stored(1))
+            assert (await client.post("/queries", {"name": name, "query": {}})).status == 201
+            assert len((await client.get(f"/queries/{name}/subscriptions")).document) == 1
+            await async_until(lambda: receiver.ids == [event_id(1)])
+
+
 async def test_subscription_survives_a_restart(
     hospitals: Hospitals, tmp_path: Path, receiver: Receiver
 ) -> None:
