@@ -333,9 +333,7 @@ function Hold(props) {
     item: { id, hold, blocks },
   } = props;
   const values = { name: session.nameOf(hold.organization), date: date(hold.placed_ms) };
-  const mayLift = [hold.organization, ...regulators(session)].includes(
-    session.wallet.organization,
-  );
+  const mayLift = [hold.organization, ...regulators(session)].includes(session.wallet.organization);
   async function lift() {
     await session.submit([{ type: "hold.lift", hold: id }]);
     await succeed(t("privacy.holds.lifted"));
