@@ -140,14 +140,15 @@ class Amounts(RuleBasedStateMachine):
             if self.where[box] == (who, None):
                 there.update(inside)
         allowed = self.known(pot) and Counter(pot) <= there
+        own = Counter({each: pot[each] for each in pot if self.reachable(who)[each]})
         if against:
-            allowed = all(self.reachable(who)[each] for each in pot)
+            allowed = bool(own)  # A report skips the lots that the member does not have.
         word = "damaged" if against else "conformant"
         result = self.chain.observe(who, "inspecting", quantities=quantities(pot), disposition=word)
         assert result.ok == allowed
         if allowed and against:
-            self.held[who] = (self.held[who] + Counter(pot)) & self.loose[who]
-            self.release(who, list(Counter(pot) - self.loose[who]))
+            self.held[who] = (self.held[who] + own) & self.loose[who]
+            self.release(who, list(own - self.loose[who]))
         elif allowed:
             self.held[who] = self.held[who] - Counter(pot)
 
