@@ -260,7 +260,7 @@ def test_idle_network_settles_and_ignores_the_transaction_when_it_is_offered_aga
         assert process is not None
         late = simulation.loop.create_task(process.backend.committed(SIGNED.decode(raw).id, 60))
         simulation.until(late.done, 1)
-        assert str(late.exception()) == FAILED
+        assert late.exception().code == FAILED
 
 
 @pytest.mark.guarantee("G6")
