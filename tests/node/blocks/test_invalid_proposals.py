@@ -243,6 +243,16 @@ def test_primary_leaves_out_only_the_transaction_that_hits_a_defect() -> None:
         assert [each.id for each in built.prepared] == [good.id]
 
 
+def test_defect_in_the_check_of_limits_affects_only_its_transaction() -> None:
+    with LoneValidator() as one:
+        bad, good = one.pool(one.transaction()), one.pool(one.transaction())
+        bad.prepared = replace(bad.prepared, parameters=None)
+        tip, parameters = one.node.engine.tip, one.node.parameters
+        built = one.result(one.node.proposals.build(tip, parameters, empty_allowed=True))
+        assert built is not None
+        assert [each.id for each in built.prepared] == [good.id]
+
+
 def test_defect_in_an_empty_block_is_not_blamed_on_a_transaction() -> None:
     with LoneValidator() as one:
         block = one.executed().block
