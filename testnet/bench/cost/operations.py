@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from cProfile import Profile
 from functools import partial
+from ipaddress import IPv4Address
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, TypeVar
@@ -22,6 +24,7 @@ from gateway.plugin import open_plugin
 from node import daemon
 from node.operator import signals
 from storage.leveldb import LevelKeyValues
+from testnet import creation
 from testnet.bench import gateway, hl7v2, load
 from testnet.bench.cost.counts import Cost, cost_of, note_leveldb_sync
 from testnet.bench.cost.loop import OneThreadLoop, VirtualClock
@@ -59,6 +62,9 @@ def count_operations(
 
     with ExitStack() as stack:
         stack.enter_context(patch.object(LevelKeyValues, "write_batch", write_and_note_sync))
+        # On a loopback address of their own, the nodes compete with no other network for ports.
+        host = str(IPv4Address("127.64.0.0") + os.getpid())
+        stack.enter_context(patch.object(creation, "HOST", host))
         if not native:
             stack.enter_context(patch.object(daemon, "load_batch_verifier", lambda: None))
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="medlock-cost-")))
