@@ -62,7 +62,7 @@ def sources() -> dict[Path, str]:
     return {
         path.relative_to(ROOT): path.read_text("utf-8")
         for path in paths
-        if path.suffix in {".py", ".js"} and "vendor" not in path.parts
+        if path.suffix in {".py", ".js"} and {"vendor", "node_modules"}.isdisjoint(path.parts)
     }
 
 
