@@ -25,7 +25,8 @@ _TransactionBytes = Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128
 
 class Header(Record, frozen=True, dict=True, gc=True):
     """The part of a block that validators sign. It has the Merkle roots of the transactions, of
-    their results (in the same order), and of the state *after* the block."""
+    their results (in the same order), of the state *after* the block, and of the hashes of all
+    earlier blocks (see `chain.history`)."""
 
     chain_id: ChainId
     height: Height
@@ -37,6 +38,7 @@ class Header(Record, frozen=True, dict=True, gc=True):
     state_root: Hash
     validators_hash: Hash
     next_validators_hash: Hash
+    history_root: Hash
 
     @cached_property
     def hash(self) -> bytes:

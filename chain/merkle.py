@@ -16,13 +16,17 @@ def leaf_hash(leaf: bytes) -> bytes:
     return sha256(b"\0" + leaf).digest()
 
 
+def node_hash(left: bytes, right: bytes) -> bytes:
+    return sha256(b"\1" + left + right).digest()
+
+
 @lru_cache(maxsize=1_024)
 def root_of_equal(leaf: bytes, count: int) -> bytes:
     """Returns the root of a tree of `count` copies of `leaf`, hashing equal subtrees only once."""
     if count <= 1:
         return leaf_hash(leaf) if count else EMPTY_ROOT
     left = 1 << ((count - 1).bit_length() - 1)  # the largest power of two below `count`
-    return sha256(b"\1" + root_of_equal(leaf, left) + root_of_equal(leaf, count - left)).digest()
+    return node_hash(root_of_equal(leaf, left), root_of_equal(leaf, count - left))
 
 
 class MerkleTree:

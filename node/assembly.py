@@ -46,6 +46,7 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
         store.stage(writes).root,
         validators_hash,
         validators_hash,
+        EMPTY_ROOT,
     )
     store.begin(header, GENESIS.encode(genesis), writes)
 

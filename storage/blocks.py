@@ -12,9 +12,11 @@ from msgspec import Meta
 from chain.block import BLOCK, BLOCK_TRANSACTIONS_MAX, HEADER, Block, Header, Result
 from chain.certificate import CERTIFICATE, Certificate
 from chain.codec import Codec, Record
+from chain.history import HistoryProof
 from chain.lineage import LineageStep
 from storage import keyspace
 from storage.errors import StoreDamaged
+from storage.history import HistoryTree
 from storage.keyspace import at_height
 from storage.protocols import KeyValueReader
 
@@ -43,7 +45,7 @@ def block_changes(
     transaction_ids: Sequence[bytes],
     transactions_before: int,
 ) -> Changes:
-    """Returns the database writes that store a block, except for its state changes and the new tip.
+    """Returns the database writes that store a block, except for the state, history tree and tip.
     `transactions_before` is the number of transactions already on the chain. `validators` is the
     next height's encoded validator set, or None if the block did not change it."""
     height = block.header.height
@@ -75,6 +77,7 @@ class BlockReader:
 
     def __init__(self, pairs: KeyValueReader) -> None:
         self._pairs = pairs
+        self._history = HistoryTree(pairs)
 
     def header(self, height: int) -> Header | None:
         raw = self._pairs.get(at_height(keyspace.HEADER, height))
@@ -103,6 +106,19 @@ class BlockReader:
     def results(self, height: int) -> tuple[Result, ...] | None:
         raw = self._pairs.get(at_height(keyspace.RESULTS, height))
         return None if raw is None else RESULTS.decode(raw).results
+
+    def history_root(self, parent: Header) -> bytes:
+        """Returns the history root for the block after `parent`, which need not be stored yet."""
+        return self._history.root(0, parent)
+
+    def history_proof(self, height: int, at: int) -> HistoryProof | None:
+        """Returns the proof that block `height` precedes block `at`, or None if there is none."""
+        if height >= at:
+            return None
+        header, last = self.header(height), self.header(at - 1)
+        if header is None or last is None:
+            return None
+        return HistoryProof(height, header.hash, at, self._history.path(height, last))
 
     def height_of(self, block_hash: bytes) -> int | None:
         raw = self._pairs.get(keyspace.HEIGHT_OF_BLOCK + block_hash)

@@ -23,6 +23,8 @@ TRANSACTION_IDS: Final = b"i"
 """The key prefix for each block's transaction IDs, concatenated, by height."""
 VALIDATORS: Final = b"v"
 """The key prefix for changed validator sets, by the height of the block that changed them."""
+HISTORY: Final = b"y"
+"""The key prefix for the history tree's complete subtrees, by the height of their last block."""
 HEIGHT_OF_BLOCK: Final = b"n"
 TRANSACTION: Final = b"t"
 """The key prefix for each transaction's height and index in its block, by era and ID. An era is a

@@ -10,6 +10,7 @@ from typing import NamedTuple, Protocol
 
 from chain.block import Block, Header, Result
 from chain.certificate import Certificate
+from chain.history import HistoryProof
 from chain.lineage import LineageStep
 from chain.state_proof import StateProof
 
@@ -122,6 +123,13 @@ class Store(Protocol):
         """Returns the encoded certificate, for sending without decoding it."""
 
     def results(self, height: int) -> tuple[Result, ...] | None: ...
+
+    def history_root(self, parent: Header) -> bytes:
+        """Returns the history root for the block after `parent`, which need not be stored yet."""
+
+    def history_proof(self, height: int, at: int) -> HistoryProof | None:
+        """Returns the proof that block `height` precedes block `at`. Returns None unless `height`
+        is below `at` and the store has all blocks below `at`."""
 
     def height_of(self, block_hash: bytes) -> int | None: ...
 

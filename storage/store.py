@@ -325,6 +325,7 @@ class LedgerStore(BlockReader):
         changes += [(prefix + key, value) for key, value in staged.writes.items()]
         step = self._buckets.step(tip.header.height, staged.changes)
         changes += step.changes
+        changes.append(self._history.change(tip.header))
         changes.append((keyspace.TIP, tip.header.height.to_bytes(8, "big")))
         # Before the batch: a stored key that the filter lacks would read as absent.
         self._known.add(b"".join(staged.changes.values()))

@@ -72,10 +72,11 @@ class UnfinishedStore(BlockReader):
         assert header is not None, "a block and its height are written in one batch"
         return header
 
-    def add_block(self, height: int, changes: Changes) -> None:
-        """Stores the block at `height`, without a sync. `changes` are the database writes that
+    def add_block(self, header: Header, changes: Changes) -> None:
+        """Stores the block of `header`, without a sync. `changes` are the database writes that
         `storage.blocks.block_changes` returns for it."""
-        self._all.write_batch([*changes, (keyspace.TIP, height.to_bytes(8, "big"))], sync=False)
+        tip = keyspace.TIP, header.height.to_bytes(8, "big")
+        self._all.write_batch([*changes, self._history.change(header), tip], sync=False)
 
     def add_state(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
         """Writes keys and values of the state, without a sync. No key may be added twice."""

@@ -127,6 +127,8 @@ class ChainImport:
         check_step(header, entry.certificate, validators, self._genesis, self._recovered, "")
         if self._members is not None:
             self._members.checkpoint.check_header(header)
+        if header.history_root != self._store.history_root(self.tip):
+            raise InvalidMessage("block.other_root", "header.history_root")
         if following is not None:
             validators = ValidatorSet.decode(following)
         changes = header.next_validators_hash != header.validators_hash
@@ -141,7 +143,7 @@ class ChainImport:
             raise InvalidMessage("chain.other_results", "results")
         before = self._store.transactions_count()
         writes = block_changes(block, entry.certificate, results, following, ids, before)
-        self._store.add_block(header.height, writes)
+        self._store.add_block(header, writes)
         self.tip, self._validators = header, validators
 
     def _check_history(self) -> None:

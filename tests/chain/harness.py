@@ -69,6 +69,7 @@ class Harness:
             "state_root": ZERO_HASH,
             "validators_hash": validators.hash,
             "next_validators_hash": following.hash,
+            "history_root": ZERO_HASH,
         }
         return Header(**(fields | changes))  # type: ignore[arg-type]
 

@@ -100,9 +100,7 @@ def test_error_names_the_field() -> None:
 
 
 def header() -> Header:
-    return Header(
-        "net", 1, bytes(32), 5, "hospital-a", bytes(32), bytes(32), bytes(32), bytes(32), bytes(32)
-    )
+    return Header("net", 1, bytes(32), 5, "hospital-a", *[bytes(32)] * 6)
 
 
 @pytest.mark.parametrize(

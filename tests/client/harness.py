@@ -41,7 +41,7 @@ from tests.ledger.harness import DictState
 FAST = KdfLimits(1, 8_192)
 NOW_MS = 1_800_000_000_000
 VALID_UNTIL_MS = NOW_MS + 60_000
-HEADER = Header("net", 1, bytes(32), NOW_MS, "hospital-a", *[bytes(32)] * 5)
+HEADER = Header("net", 1, bytes(32), NOW_MS, "hospital-a", *[bytes(32)] * 6)
 GRANTEE = Grantee("hospital-b", "Hospital B", None, None, False)
 ROLES = (("hospital-a", "hospital"), ("hospital-b", "hospital"), ("wholesaler", "wholesaler"))
 

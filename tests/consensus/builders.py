@@ -65,6 +65,7 @@ def genesis_tip(n: int) -> Tip:
         ZERO_HASH,
         validators.hash,
         validators.hash,
+        ZERO_HASH,
     )
     return Tip(header, None, validators)
 
@@ -114,6 +115,7 @@ def block_on(tip: Tip, proposer: str, *transactions: bytes, late_ms: int = 1) ->
         state_root(parent.state_root, transactions),
         tip.validators.hash,
         validators_after(tip.validators, transactions).hash,
+        ZERO_HASH,
     )
     return Block(header, transactions)
 

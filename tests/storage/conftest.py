@@ -76,6 +76,7 @@ def header(height: int, parent: bytes, state: bytes, transactions: bytes, result
         state,
         bytes(32),
         bytes(32),
+        bytes(32),
     )
 
 

@@ -68,6 +68,8 @@ rejected_as("block.other_parent")(with_header("parent_hash", OTHER_HASH))
 rejected_as("block.other_validators")(with_header("validators_hash", OTHER_HASH))
 for root in ("transaction_root", "result_root", "state_root", "next_validators_hash"):
     rejected_as("block.other_root")(with_header(root, OTHER_HASH))
+rejected_as("block.other_root")(with_header("history_root", OTHER_HASH))
+rejected_as("block.other_root")(with_header("history_root", OTHER_HASH, certified=True))
 
 
 # Time.

@@ -295,7 +295,7 @@ async function verifyChain(entries, genesis, checkpoint) {
  */
 async function certified(header, certificate, validators, genesis) {
   const [chainId, height, parent, timeMs, , transactionRoot, resultRoot, , voters, nextVoters] =
-    array(header, 10);
+    array(header, 11);
   const [signedHeight, view, signedHash, seals] = array(certificate, 4);
   const hash = await sha256(encode(header));
   const place = `block ${Number(height)}`;
