@@ -14,7 +14,7 @@ from msgspec.structs import astuple
 
 from chain.errors import InvalidMessage
 from chain.genesis import MEMBER, Member, check_member
-from chain.keys import Domain, SigningKey, payload, verify
+from chain.keys import Domain, SigningKey, check_suite, payload, verify
 from chain.text import fingerprint
 from chain.transport import transport_key
 from chain.types import Signature
@@ -83,6 +83,7 @@ def check_card_signatures(card: Card, field: str) -> None:
     for index, (public, signature) in enumerate(zip(signers, card.signatures, strict=True)):
         if not verify(public, signature, message):
             pointer = f"{field}.signatures[{index}]"
+            check_suite(signature, pointer)
             raise InvalidMessage(
                 "card.altered", pointer, "the card was changed after it was signed"
             )

@@ -7,7 +7,7 @@ from msgspec import Meta
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from chain.keys import Domain, payload, verify
+from chain.keys import Domain, check_suite, payload, verify
 from chain.types import Hash, Height, MemberId, Signature, Unsigned
 from chain.validators import VALIDATORS_MAX, ValidatorSet
 
@@ -96,9 +96,9 @@ def check_certificate(
         public_key = validators.key(seal.validator)
         assert public_key is not None, "a certificate's signer must be a validator"
         if not verify(public_key, seal.signature, signed):
-            raise InvalidMessage(
-                "certificate.wrong_signature", f"certificate.seals[{index}].signature"
-            )
+            field = f"certificate.seals[{index}].signature"
+            check_suite(seal.signature, field)
+            raise InvalidMessage("certificate.wrong_signature", field)
     if certificate.is_recovery and certificate.block_hash not in recovered:
         cause = (
             f"block {certificate.height} was signed after a loss of quorum, and is valid only with "

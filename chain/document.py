@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar, cast, get_args
 import msgspec
 from msgspec import inspect
 
-from chain.codec import cause_of, field_pointer
+from chain.codec import invalid_field
 from chain.errors import InvalidMessage
 
 T = TypeVar("T")
@@ -36,10 +36,7 @@ def from_document(
     try:
         return msgspec.convert(plain, shape)
     except msgspec.ValidationError as error:
-        cause, path = cause_of(error)
-        raise InvalidMessage(
-            "document.wrong_value", field_pointer(shape, path, field), cause
-        ) from None
+        raise invalid_field(error, "document.wrong_value", shape, field) from None
 
 
 def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, Any]:

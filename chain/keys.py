@@ -2,6 +2,8 @@
 
 The signed bytes are `b"medlock/1" ‖ genesis hash ‖ domain ‖ 0x00 ‖ canonical bytes` (pure Ed25519,
 RFC 8032), so a signature cannot be replayed on another chain or as another kind of message.
+
+A public key or signature starts with the number of its suite. Ed25519 is the only one (ADR 0063).
 """
 
 from enum import Enum
@@ -11,9 +13,12 @@ from typing import Final
 from nacl import bindings
 from nacl.exceptions import CryptoError
 
-from chain.codec import Record
+from chain.codec import UNKNOWN_SUITE, Record
 from chain.errors import InvalidMessage
-from chain.types import PublicKey, Unsigned
+from chain.types import SIGNATURE_BYTES, PublicKey, Unsigned
+
+ED25519: Final = b"\1"
+"""The suite number with which Ed25519 public keys and signatures start."""
 
 _PREFIX: Final = b"medlock/1"
 _X25519_BYTES: Final = 32
@@ -86,17 +91,17 @@ class SigningKey:
 
     def __init__(self, seed: bytes) -> None:
         """Derives the key from `seed`, 32 bytes from a secure random source."""
-        self.public, self._secret = bindings.crypto_sign_seed_keypair(seed)
+        public, self._secret = bindings.crypto_sign_seed_keypair(seed)
+        self.public = ED25519 + public
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
         """Signs the encoded message `canonical` for one network and one kind of message (`domain`).
-        The 64-byte signature is deterministic (RFC 8032 §5.1.6)."""
+        The signature is deterministic (RFC 8032 §5.1.6)."""
         return self.sign_raw(payload(genesis_hash, domain, canonical))
 
     def sign_raw(self, message: bytes) -> bytes:
-        """Signs a message of another protocol, such as a JWT, that has its own domain
-        separation."""
-        return bindings.crypto_sign(message, self._secret)[: bindings.crypto_sign_BYTES]
+        """Signs a message that has its own domain separation, such as a `payload` or a JWT."""
+        return ED25519 + bindings.crypto_sign(message, self._secret)[: bindings.crypto_sign_BYTES]
 
     @property
     def seed(self) -> bytes:
@@ -113,16 +118,35 @@ def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
     libsodium rejects non-canonical encodings and points of small order. It releases the GIL, so
     threads can verify in parallel.
     """
+    # Nothing signs a signature's suite number, so it must be that of the key.
+    if not (public_key[:1] == signature[:1] == ED25519 and len(signature) == SIGNATURE_BYTES):
+        return False
     try:
-        bindings.crypto_sign_open(signature + message, public_key)
+        bindings.crypto_sign_open(signature[1:] + message, public_key[1:])
     except (CryptoError, ValueError):
         return False
     return True
 
 
+def without_suite(value: bytes) -> bytes:
+    """Returns an Ed25519 public key or signature as RFC 8032 encodes it, for formats that name the
+    algorithm elsewhere, such as JWT and X.509. Raises `InvalidMessage` for another suite."""
+    check_suite(value, "key")
+    return value[1:]
+
+
+def check_suite(value: bytes, field: str) -> None:
+    """Raises `InvalidMessage` for a public signing key or signature of an unknown suite. Call it
+    when `verify` fails, so that the error does not call a newer algorithm a forgery."""
+    if value[:1] != ED25519:
+        raise InvalidMessage("key.unknown_suite", field, UNKNOWN_SUITE)
+
+
 def check_public_key(public_key: PublicKey, field: str) -> None:
-    """Raises `InvalidMessage` for a key that is off the curve, non-canonical or of small order."""
-    if not bindings.crypto_core_ed25519_is_valid_point(public_key):
+    """Raises `InvalidMessage` for a key that is of an unknown suite, off the curve, non-canonical
+    or of small order."""
+    check_suite(public_key, field)
+    if not bindings.crypto_core_ed25519_is_valid_point(public_key[1:]):
         raise InvalidMessage("key.invalid_point", field, "not a valid Ed25519 public key")
 
 

@@ -20,7 +20,7 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.keys import Domain, payload, verify
+from chain.keys import Domain, check_suite, payload, verify
 from chain.merkle import EMPTY_ROOT
 from chain.transaction import Approval
 from chain.types import Hash, MemberId
@@ -57,7 +57,11 @@ class Recovery(Record, frozen=True):
         """Returns whether the recovery statement has one valid signature per survivor.
 
         The ledger checks separately that the signing keys belong to the survivors' administrators.
+        Raises `InvalidMessage` for a key or signature of an unknown suite.
         """
+        for index, each in enumerate(self.approvals):
+            check_suite(each.public_key, f"approvals[{index}].public_key")
+            check_suite(each.signature, f"approvals[{index}].signature")
         signed = payload(genesis_hash, Domain.RECOVERY, self.header.hash)
         return len(self.approvals) == len(self.survivors) and all(
             verify(each.public_key, each.signature, signed) for each in self.approvals

@@ -8,7 +8,7 @@ from typing import Final
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from chain.keys import Domain, SigningKey, payload, verify
+from chain.keys import Domain, SigningKey, check_suite, payload, verify
 from chain.types import MemberId, Milliseconds, PublicKey, RulesVersion, Signature, Unsigned
 
 
@@ -48,4 +48,6 @@ def check_readiness(signed: SignedReadiness, genesis_hash: bytes) -> None:
     canonical = READINESS.encode(signed.readiness)
     message = payload(genesis_hash, Domain.READINESS, canonical)
     if not verify(signed.readiness.consensus_key, signed.signature, message):
+        check_suite(signed.readiness.consensus_key, "readiness.consensus_key")
+        check_suite(signed.signature, "signature")
         raise InvalidMessage("readiness.wrong_signature", "signature", "the signature is invalid")

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from nacl import bindings
 from nacl.exceptions import CryptoError
 
-from chain.keys import verify
+from chain.keys import ED25519, verify
 
 GROUP_ORDER: Final = 2**252 + 27742317777372353535851937790883648493
 """L, the order of the Ed25519 base point (RFC 8032 §5.1)."""
@@ -22,7 +22,7 @@ _NEUTRAL: Final = (1).to_bytes(32, "little")
 
 
 class Claim(NamedTuple):
-    """A signature to verify: a 32-byte public key, a 64-byte signature and the signed message."""
+    """A signature to verify: a `PublicKey`, a `Signature` and the signed message."""
 
     key: bytes
     signature: bytes
@@ -47,23 +47,24 @@ def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) ->
 def challenge(point: bytes, key: bytes, message: bytes) -> bytes:
     """Returns the hash value k of the Ed25519 verification equation (RFC 8032 §5.1.7).
 
-    `point` is R, the first half of the signature, and `key` is the signer's public key.
+    `point` is R, the first half of the signature, and `key` is the signer's public key, both
+    without a suite number.
     """
     return bindings.crypto_core_ed25519_scalar_reduce(sha512(point + key + message).digest())
 
 
 def _satisfies_equation(claim: Claim) -> bool:
-    point, scalar = claim.signature[:32], claim.signature[32:]
+    if not claim.key[:1] == claim.signature[:1] == ED25519:
+        return False
+    key, point, scalar = claim.key[1:], claim.signature[1:33], claim.signature[33:]
     if int.from_bytes(scalar, "little") >= GROUP_ORDER:
         return False
     subtract = bindings.crypto_core_ed25519_sub
     try:
         # libsodium refuses to multiply by zero.
         rest = bindings.crypto_scalarmult_ed25519_base_noclamp(scalar) if any(scalar) else _NEUTRAL
-        k = challenge(point, claim.key, claim.message)
-        rest = subtract(
-            subtract(rest, point), bindings.crypto_scalarmult_ed25519_noclamp(k, claim.key)
-        )
+        k = challenge(point, key, claim.message)
+        rest = subtract(subtract(rest, point), bindings.crypto_scalarmult_ed25519_noclamp(k, key))
         for _ in range(3):
             rest = bindings.crypto_core_ed25519_add(rest, rest)
     except CryptoError:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import msgpack
 
 from chain.errors import InvalidMessage
-from chain.keys import Domain, SigningKey, check_public_key, payload, verify
+from chain.keys import ED25519, Domain, SigningKey, check_public_key, payload, verify, without_suite
 
 _KEY_BYTES: Final = 32
 _SIGNATURE_BYTES: Final = 64
@@ -26,13 +26,13 @@ _HOST_CHARACTERS_MAX: Final = 253
 
 def transport_certificate(key: SigningKey) -> bytes:
     """Returns the DER certificate for the transport key `key`."""
-    signed = _signed_part(key.public)
-    return _certificate(signed, key.sign_raw(signed))
+    signed = _signed_part(without_suite(key.public))
+    return _certificate(signed, without_suite(key.sign_raw(signed)))
 
 
 def transport_key(certificate: bytes) -> bytes:
     """Returns the public key in a certificate created by `transport_certificate`."""
-    return certificate[_KEY_AT : _KEY_AT + _KEY_BYTES]
+    return ED25519 + certificate[_KEY_AT : _KEY_AT + _KEY_BYTES]
 
 
 def check_transport_certificate(certificate: bytes, field: str) -> None:
@@ -40,11 +40,11 @@ def check_transport_certificate(certificate: bytes, field: str) -> None:
     format that `transport_certificate` produces."""
     public_key = transport_key(certificate)
     signature = certificate[-_SIGNATURE_BYTES:]
-    signed = _signed_part(public_key)
+    signed = _signed_part(without_suite(public_key))
     if certificate != _certificate(signed, signature):
         raise InvalidMessage("certificate.malformed", field, "not a Medlock node certificate")
     check_public_key(public_key, field)
-    if not verify(public_key, signature, signed):
+    if not verify(public_key, ED25519 + signature, signed):
         raise InvalidMessage(
             "certificate.not_self_signed", field, "the certificate is not signed with its own key"
         )

@@ -23,8 +23,15 @@ RecordId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 
 CategoryId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 Nonce = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-PublicKey = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-Signature = Annotated[bytes, Meta(min_length=64, max_length=64)]
+
+PUBLIC_KEY_BYTES: Final = 1 + 32
+SIGNATURE_BYTES: Final = 1 + 64
+PublicKey = Annotated[
+    bytes, Meta(min_length=PUBLIC_KEY_BYTES, max_length=PUBLIC_KEY_BYTES, extra=HEX)
+]
+"""A public signing key: one byte with the number of its suite, then the key (ADR 0063)."""
+Signature = Annotated[bytes, Meta(min_length=SIGNATURE_BYTES, max_length=SIGNATURE_BYTES)]
+"""One byte with the number of the signing key's suite, then the signature."""
 
 MemberId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,31}\Z")]
 """The ID of a member organization. It is ASCII, so validation needs no Unicode tables."""

@@ -25,7 +25,7 @@ import msgspec
 from yarl import URL
 
 from chain.errors import InvalidMessage
-from chain.keys import SigningKey
+from chain.keys import SigningKey, without_suite
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
@@ -417,7 +417,8 @@ def make_assertion(principal: bytes, key: SigningKey, audience: str, now_s: floa
         "jti": jti,
     }
     signing_input = f"{_jwt_segment({'alg': 'EdDSA', 'typ': 'JWT'})}.{_jwt_segment(claims)}"
-    return f"{signing_input}.{to_base64url(key.sign_raw(signing_input.encode('ascii')))}"
+    signature = without_suite(key.sign_raw(signing_input.encode("ascii")))
+    return f"{signing_input}.{to_base64url(signature)}"
 
 
 def _jwt_segment(document: Mapping[str, object]) -> str:

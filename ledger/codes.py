@@ -699,15 +699,16 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "A signing key is not a canonical Ed25519 key of prime order, or an encryption "
                 "key is unusable."
             ),
-            "Generate the key with a library for its algorithm, and send its raw public bytes.",
+            "Generate the key with a library for its algorithm, and send its suite and bytes.",
         ),
         "key.nothing_new": Explanation(
             "The rotation has neither a new signing key nor a new encryption key.",
             "Add at least one new key.",
         ),
         "key.unknown_suite": Explanation(
-            "An encryption key uses an unknown suite.",
-            "Use suite 1 (X25519) or 2 (ML-KEM-768 with X25519).",
+            "A key or signature uses an unknown suite.",
+            "Start signing keys and signatures with the byte 1 (Ed25519), and use suite 2 "
+            "(ML-KEM-768 with X25519) for encryption keys. For any other suite, upgrade Medlock.",
         ),
         "key.wrong_length": Explanation(
             "The length of an encryption key does not match its suite.",

@@ -15,6 +15,7 @@ from typing import Final
 import aiohttp
 import msgspec
 
+from chain.keys import without_suite
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.retry import backoff
@@ -96,7 +97,7 @@ class PatientWebhook:
 
     async def _post(self, body: bytes) -> str | None:
         """Posts `body` to the webhook. Returns None on success, or else an error message."""
-        signature = self._chain.wallet.signing_key.sign_raw(SIGNED_PREFIX + body)
+        signature = without_suite(self._chain.wallet.signing_key.sign_raw(SIGNED_PREFIX + body))
         try:
             async with aiohttp.request(
                 "POST",

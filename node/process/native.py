@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from chain import signatures
-from chain.keys import SigningKey
+from chain.keys import ED25519, SigningKey
 from chain.signatures import GROUP_ORDER, BatchVerifier, Claim
 
 LIBRARY: Final = Path(signatures.__file__).with_name("native") / "ed25519.so"
@@ -38,8 +38,13 @@ def _load(path: Path) -> BatchVerifier:
     function.argtypes, function.restype = (ctypes.c_char_p, ctypes.c_size_t), ctypes.c_bool
 
     def all_valid(claims: Sequence[Claim]) -> bool:
-        rows = b"".join([a + b + len(text).to_bytes(4, "little") + text for a, b, text in claims])
-        return bool(function(rows, len(rows)))
+        rows = [
+            key[1:] + signature[1:] + len(text).to_bytes(4, "little") + text
+            for key, signature, text in claims
+            if key[:1] == signature[:1] == ED25519
+        ]
+        joined = b"".join(rows)
+        return len(rows) == len(claims) and bool(function(joined, len(joined)))
 
     key = SigningKey(bytes(32))
     valid = Claim(key.public, key.sign_raw(b"self-test"), b"self-test")
@@ -52,8 +57,8 @@ def _load(path: Path) -> BatchVerifier:
 
 
 def _forgeries(valid: Claim) -> Iterator[Claim]:
-    point, scalar = valid.signature[:32], int.from_bytes(valid.signature[32:], "little")
+    head, scalar = valid.signature[:-32], int.from_bytes(valid.signature[-32:], "little")
     for wrong in (0, scalar + 1, scalar + GROUP_ORDER):
-        yield valid._replace(signature=point + wrong.to_bytes(32, "little"))
-    yield valid._replace(signature=bytes(64))
+        yield valid._replace(signature=head + wrong.to_bytes(32, "little"))
+    yield valid._replace(signature=ED25519 + bytes(64))
     yield valid._replace(message=b"another message")

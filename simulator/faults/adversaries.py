@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chain.block import Block
 from chain.certificate import Certificate, Commit
+from chain.keys import ED25519
 from consensus.messages import (
     Message,
     NewView,
@@ -183,7 +184,7 @@ class Forger(Adversary):
     def _forged(self, view_change: ViewChange) -> ViewChange:
         validators = self.simulation.validators.current
         prepares = tuple(
-            SignedPrepare(member, self.rng.randbytes(64))
+            SignedPrepare(member, ED25519 + self.rng.randbytes(64))
             for member in validators.members[: validators.quorum]
         )
         certificate = PreparedCertificate(view_change.view - 1, self.rng.randbytes(32), prepares)
@@ -213,7 +214,7 @@ class Replayer(Adversary):
             old = self._old[self.rng.randrange(len(self._old))]
             frames.append(replace(old, target=frame.target))
         if self.rng.random() < 0.02:
-            foreign = Signed(self.me, packet.signed.message, self.rng.randbytes(64))
+            foreign = Signed(self.me, packet.signed.message, ED25519 + self.rng.randbytes(64))
             frames.append(self.frame(frame.target, foreign))
         self._old.append(frame)
         return frames

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from chain.block import BLOCK, Block
 from chain.certificate import CERTIFICATE, Certificate, Commit, Seal
+from chain.keys import ED25519
 from consensus.messages import (
     Message,
     NewView,
@@ -117,7 +118,7 @@ class Counterfeiter(Adversary):
         view, block_hash = view_change.view - 1, block.header.hash
         own = self.sign(Prepare(view_change.height, view, block_hash)).signature
         prepares = tuple(
-            SignedPrepare(member, own if member == self.me else self.rng.randbytes(64))
+            SignedPrepare(member, own if member == self.me else ED25519 + self.rng.randbytes(64))
             for member in self._quorum()
         )
         return replace(view_change, prepared=PreparedCertificate(view, block_hash, prepares))
@@ -140,7 +141,7 @@ class Counterfeiter(Adversary):
         vote = Commit(block.header.height, 0, block.header.hash)
         own = self.sign(vote).signature
         seals = tuple(
-            Seal(member, own if member == self.me else self.rng.randbytes(64))
+            Seal(member, own if member == self.me else ED25519 + self.rng.randbytes(64))
             for member in self._quorum()
         )
         return Certificate(vote.height, vote.view, vote.block_hash, seals)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from chain.keys import EncryptionKey, Suite
+from chain.keys import ED25519, EncryptionKey, Suite
 from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
@@ -66,7 +66,7 @@ def _entries() -> dict[bytes, bytes]:
     reader = PrincipalEntry(
         _HOSPITAL,
         "clinician",
-        (ValidKey(b"k" * 32, None),),
+        (ValidKey(ED25519 + b"k" * 32, None),),
         EncryptionKey(Suite.X25519.value, b"e" * 32),
     )
     entries = {PRINCIPAL.key(_READER): PRINCIPAL.encode(reader)}

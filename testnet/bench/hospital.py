@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Final, cast
 
 from chain.genesis import Parameters
-from chain.keys import EncryptionKey, Suite
+from chain.keys import ED25519, EncryptionKey, Suite
 from client.fhir_json import Number, Value
 from gateway.core.chain import Chain
 from gateway.database.engines import open_database
@@ -119,7 +119,7 @@ class Hospital:
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)
-        reader = PrincipalEntry(_OURS, "service", (ValidKey(b"k" * 32, None),), key)
+        reader = PrincipalEntry(_OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key)
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters())
         self._state = _State(self._staff)

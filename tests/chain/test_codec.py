@@ -172,9 +172,9 @@ class Optional(Record, frozen=True):
 
 
 def test_optional_identifier_is_hex_in_json() -> None:
-    document = to_document(Optional(b"\xfb" * 32))
-    assert document == {"key": "fb" * 32}
-    assert from_document(Optional, document) == Optional(b"\xfb" * 32)
+    document = to_document(Optional(b"\xfb" * 33))
+    assert document == {"key": "fb" * 33}
+    assert from_document(Optional, document) == Optional(b"\xfb" * 33)
 
 
 class OptionalList(Record, frozen=True):
@@ -182,9 +182,9 @@ class OptionalList(Record, frozen=True):
 
 
 def test_identifiers_in_an_optional_list_are_hex_in_json() -> None:
-    value = OptionalList((b"\xfb" * 32,))
+    value = OptionalList((b"\xfb" * 33,))
     document = to_document(value)
-    assert document == {"keys": ["fb" * 32]}
+    assert document == {"keys": ["fb" * 33]}
     assert from_document(OptionalList, document) == value
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
 from chain.keys import (
+    ED25519,
     Domain,
     EncryptionKey,
     SigningKey,
@@ -40,14 +41,16 @@ def test_rfc_8032_vector() -> None:
     key = SigningKey(
         bytes.fromhex("9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60")
     )
-    assert key.public.hex() == ("d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a")
-    assert key.sign_raw(b"").hex().startswith("e5564300c360ac729086e2cc806e828a")
+    assert key.public.hex() == (
+        "01d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"
+    )
+    assert key.sign_raw(b"").hex().startswith("01e5564300c360ac729086e2cc806e828a")
 
 
 @pytest.mark.parametrize("raw", SMALL_ORDER + NON_CANONICAL)
 def test_rejects_small_order_and_non_canonical_keys(raw: str) -> None:
     with pytest.raises(InvalidMessage) as caught:
-        check_public_key(bytes.fromhex(raw), "signing_key")
+        check_public_key(ED25519 + bytes.fromhex(raw), "signing_key")
     assert (caught.value.code, caught.value.field) == ("key.invalid_point", "signing_key")
 
 
@@ -63,7 +66,7 @@ def test_a_signature_is_bound_to_chain_and_kind() -> None:
     assert not verify(KEY.public, signature, payload(GENESIS, Domain.PREPARE, b"y"))
 
 
-@given(st.integers(0, 63), st.integers(1, 255))
+@given(st.integers(0, 64), st.integers(1, 255))
 def test_a_flipped_signature_never_verifies(place: int, flip: int) -> None:
     signature = bytearray(KEY.sign(GENESIS, Domain.COMMIT, b"x"))
     signature[place] ^= flip

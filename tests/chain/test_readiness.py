@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from chain.keys import Domain, SigningKey
+from chain.keys import ED25519, Domain, SigningKey
 from chain.readiness import (
     READINESS,
     Readiness,
@@ -12,6 +12,7 @@ from chain.readiness import (
     check_readiness,
     sign_readiness,
 )
+from tests.support.signatures import BLANK_SIGNATURE
 
 KEY = SigningKey(b"k" * 32)
 OTHER = SigningKey(b"o" * 32)
@@ -59,5 +60,5 @@ def test_cannot_sign_with_a_different_key_than_the_one_named() -> None:
 
 
 def test_rejects_a_statement_with_a_small_order_key() -> None:
-    nothing = replace(SAID, consensus_key=b"\x01" + bytes(31))
-    assert refused(SignedReadiness(nothing, bytes(64)))[0] == "readiness.wrong_signature"
+    nothing = replace(SAID, consensus_key=ED25519 + b"\x01" + bytes(31))
+    assert refused(SignedReadiness(nothing, BLANK_SIGNATURE))[0] == "readiness.wrong_signature"

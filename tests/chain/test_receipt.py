@@ -11,6 +11,7 @@ from chain.receipt import RECEIPT, verify_receipt
 from chain.transaction import TRANSACTION_BYTES_MAX
 from chain.validators import VALIDATORS, VALIDATORS_MAX, Validator, Validators, ValidatorSet
 from tests.chain.harness import NAMES, Harness
+from tests.support.signatures import BLANK_KEY, BLANK_SIGNATURE
 
 
 def refused(call: object) -> str:
@@ -51,7 +52,7 @@ def test_rejects_a_certificate_without_a_quorum(harness: Harness) -> None:
 def test_rejects_one_bad_signature_even_with_a_valid_quorum(harness: Harness) -> None:
     receipt = harness.receipt(signers=NAMES)
     seals = list(receipt.certificate.seals)
-    seals[3] = msgspec.structs.replace(seals[3], signature=bytes(64))
+    seals[3] = msgspec.structs.replace(seals[3], signature=BLANK_SIGNATURE)
     bent = msgspec.structs.replace(
         receipt, certificate=msgspec.structs.replace(receipt.certificate, seals=tuple(seals))
     )
@@ -123,8 +124,10 @@ def test_the_largest_lineage_fits_the_size_limits_of_proofs(harness: Harness) ->
     header = msgspec.structs.replace(
         receipt.header, chain_id="c" * 48, height=most, timestamp_ms=most, proposer=name
     )
-    certificate = Certificate(most, most, bytes(32), (Seal(name, bytes(64)),) * VALIDATORS_MAX)
-    validators = VALIDATORS.encode(Validators((Validator(name, bytes(32)),) * VALIDATORS_MAX))
+    certificate = Certificate(
+        most, most, bytes(32), (Seal(name, BLANK_SIGNATURE),) * VALIDATORS_MAX
+    )
+    validators = VALIDATORS.encode(Validators((Validator(name, BLANK_KEY),) * VALIDATORS_MAX))
     step = LineageStep(header, certificate, validators)
     lineage_bytes = len(msgspec.msgpack.encode(step)) * LINEAGE_MAX
     rest = 4 * TRANSACTION_BYTES_MAX

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from chain.keys import SigningKey
+from chain.keys import SigningKey, without_suite
 from chain.transport import check_address, check_transport_certificate, transport_certificate
 
 CERTIFICATE = transport_certificate(SigningKey(b"k" * 32))
@@ -21,7 +21,7 @@ def test_generated_certificates_are_accepted_by_medlock_and_by_tls_libraries(see
     check_transport_certificate(certificate, "certificate")
     parsed = x509.load_der_x509_certificate(certificate)
     parsed.verify_directly_issued_by(parsed)
-    assert parsed.public_key().public_bytes_raw() == key.public  # type: ignore[union-attr]
+    assert parsed.public_key().public_bytes_raw() == without_suite(key.public)  # type: ignore[union-attr]
     assert parsed.extensions.get_extension_for_class(x509.BasicConstraints).value.ca is False
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=certificate)
 

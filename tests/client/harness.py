@@ -19,7 +19,7 @@ from chain.block import Header, Result
 from chain.codec import Record
 from chain.document import to_document
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
-from chain.keys import SigningKey, Suite, verify
+from chain.keys import SigningKey, Suite, verify, without_suite
 from chain.transaction import signing_payload
 from chain.transport import transport_certificate
 from client.builder import Network
@@ -178,7 +178,7 @@ class Node:
             return problem(401, "auth.not_verified")
         claims = jwt.decode(
             assertion,
-            Ed25519PublicKey.from_public_bytes(keys[-1]),
+            Ed25519PublicKey.from_public_bytes(without_suite(keys[-1])),
             algorithms=["EdDSA"],
             audience=self.token_endpoint,
             options={

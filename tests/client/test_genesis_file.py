@@ -15,6 +15,7 @@ from client.genesis_file import (
 )
 from tests.client.harness import Consortium
 from tests.ledger.governance_harness import card_of
+from tests.support.signatures import BLANK_KEY
 
 
 def failure_of(path: Path) -> tuple[str, str]:
@@ -38,7 +39,7 @@ def test_invalid_file_error_names_the_field(tmp_path: Path, consortium: Consorti
     save_genesis(path, consortium.genesis)
     document = json.loads(path.read_bytes())
 
-    document["members"][0]["principals"][0]["signing_key"] = "00" * 32
+    document["members"][0]["principals"][0]["signing_key"] = BLANK_KEY.hex()
     path.write_text(json.dumps(document))
     assert failure_of(path) == ("key.invalid_point", "members[0].principals[0].signing_key")
 

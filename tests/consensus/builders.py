@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from chain.block import ZERO_HASH, Block, Header
 from chain.certificate import Certificate, Commit
+from chain.keys import ED25519
 from chain.validators import Validator, ValidatorSet
 from consensus.messages import (
     MESSAGE,
@@ -30,7 +31,7 @@ from consensus.tip import Tip
 NAMES = ("a", "b", "c", "d", "e", "f", "g")
 TERM_BLOCKS = 1_000
 KEYS = {
-    name: nacl.bindings.crypto_sign_seed_keypair(sha256(name.encode()).digest())[0]
+    name: ED25519 + nacl.bindings.crypto_sign_seed_keypair(sha256(name.encode()).digest())[0]
     for name in (*NAMES, *map(str.upper, NAMES))
 }
 """Public keys by name. Member "a" starts with key "a" and rotates to key "A"."""
@@ -74,7 +75,7 @@ def genesis_tip(n: int) -> Tip:
 def seal(key: str, message: Message) -> bytes:
     """Returns the signature of `message` with the named key. Every receiver asks for it."""
     digest = sha256(key.encode() + b"\0" + MESSAGE.encode(message)).digest()
-    return digest + digest
+    return ED25519 + digest + digest
 
 
 def signed(member: str, message: Message, block: Block | None = None) -> Packet:

@@ -23,6 +23,7 @@ from consensus.votes import Accepted, VoteRecord
 from tests.consensus.builders import nested, new_view, signed
 from tests.consensus.cluster import Cluster, Faults
 from tests.consensus.driver import Driver, adopt, committed, of, sent, status
+from tests.support.signatures import BLANK_SIGNATURE
 
 X, Y = b"x" * 32, b"y" * 32
 EMPTY = VoteRecord(1, 0)
@@ -31,7 +32,7 @@ VOTED = VoteRecord(
     1,
     3,
     accepted=Accepted(3, X),
-    proposal=signed("b", NewView(1, 3, (), X, b"s" * 64)).signed,
+    proposal=signed("b", NewView(1, 3, (), X, BLANK_SIGNATURE)).signed,
     prepared=PreparedCertificate(1, Y, ()),
     committed=True,
     view_change=ASKED,
@@ -53,7 +54,7 @@ VOTED = VoteRecord(
         (VOTED, PrePrepare(1, 0, Y), False),
         (VOTED, PrePrepare(1, 3, X), False),
         (VOTED, PrePrepare(1, 3, Y), True),
-        (VOTED, NewView(1, 4, (), X, b"s" * 64), True),
+        (VOTED, NewView(1, 4, (), X, BLANK_SIGNATURE), True),
         (VOTED, Commit(1, 0, X), False),
         (VOTED, Commit(1, 1, Y), False),
         (VOTED, Commit(1, 1, X), True),
@@ -88,7 +89,7 @@ class TestUnknownVotes:
 
     def test_detects_a_vote_inside_a_prepared_certificate(self) -> None:
         driver = Driver("b")
-        prepares = tuple(SignedPrepare(member, b"s" * 64) for member in "abc")
+        prepares = tuple(SignedPrepare(member, BLANK_SIGNATURE) for member in "abc")
         driver.hear("c", ViewChange(1, 1, PreparedCertificate(0, X, prepares)))
         self.silenced(driver)
 
@@ -126,7 +127,7 @@ class TestUnknownVotes:
         driver = Driver("b")
         adopt(driver, driver.block("a", b"x"))
         quoted = nested("b", ViewChange(height, 1, None))
-        driver.hear("c", NewView(2, 1, (quoted,), X, b"s" * 64))
+        driver.hear("c", NewView(2, 1, (quoted,), X, BLANK_SIGNATURE))
         assert driver.replica.phase == "new"
 
     def test_ignores_votes_from_before_an_accepted_loss(self) -> None:
@@ -154,8 +155,8 @@ class Echoing(Cluster):
 
     def _deliver(self, source: str, target: str, packet: Packet) -> None:
         author = packet.signed.sender
-        if author not in {target, ""} and packet.signed.signature[0] % 4 == 0:
-            delay_s = packet.signed.signature[1] / 8
+        if author not in {target, ""} and packet.signed.signature[1] % 4 == 0:
+            delay_s = packet.signed.signature[2] / 8
             self._later(delay_s, lambda: super(Echoing, self)._deliver(target, author, packet))
         super()._deliver(source, target, packet)
 

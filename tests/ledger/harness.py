@@ -34,6 +34,7 @@ from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.versions import RULE_SETS
+from tests.support.signatures import BLANK_SIGNATURE
 
 START_MS = 1_700_000_000_000
 BLOCK_MS = 1_000
@@ -185,7 +186,7 @@ class Harness:
             self.next_block.timestamp_ms + valid_for_ms,
             tuple(ACTION.encode(action) for action in actions),
             tuple(AttachmentRef(attachment, 100) for attachment in named),
-            tuple(Approval(person(who), by.public, bytes(64)) for who, by in approvals),
+            tuple(Approval(person(who), by.public, BLANK_SIGNATURE) for who, by in approvals),
         )
 
     def prepared(
@@ -278,14 +279,14 @@ class Harness:
         officer = self.officer_of(sender)
         approval = IdentityApprove(proposal.change, person(officer))
         bare = self.transaction(sender, proposal, approval, approvals=[(officer, key(officer))])
-        proof = Approval(owner_of(proposal.change), key(phone).public, bytes(64))
+        proof = Approval(owner_of(proposal.change), key(phone).public, BLANK_SIGNATURE)
         signed = encoded(replace(bare, approvals=(*bare.approvals, proof)))
         return self.commit(prepare(signed, self.parameters)).results[0]
 
 
 def encoded(transaction: Transaction) -> bytes:
     """Encodes a transaction with a dummy signature, which the ledger does not check."""
-    return SIGNED.encode(SignedTransaction(BODY.encode(transaction), bytes(64)))
+    return SIGNED.encode(SignedTransaction(BODY.encode(transaction), BLANK_SIGNATURE))
 
 
 def registration(patient: str) -> PatientRegister:

@@ -44,6 +44,7 @@ from tests.ledger.edge_cases.values import edge_values, locations_of
 from tests.ledger.governance_harness import activation, card_of, change, joining
 from tests.ledger.harness import START_MS, digest, key
 from tests.support import next_version
+from tests.support.signatures import BLANK_SIGNATURE
 
 RECORDED = Path(__file__).with_name("recorded")
 
@@ -71,7 +72,9 @@ class Chain:
 
     def commit(self, executed: Executed) -> Executed:
         header = executed.block.header
-        certificate = Certificate(header.height, 0, executed.block_hash, (Seal("a", bytes(64)),))
+        certificate = Certificate(
+            header.height, 0, executed.block_hash, (Seal("a", BLANK_SIGNATURE),)
+        )
         self.store.commit(
             executed.block, certificate, executed.results, executed.writes, executed.staged, None
         )

@@ -30,6 +30,7 @@ from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
 from tests.support import next_version
 from tests.support.next_version import NEW, OLD, BulletinPost
+from tests.support.signatures import BLANK_SIGNATURE
 
 HOUR_MS = 3_600_000
 FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
@@ -157,7 +158,7 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
     assert one.penalties == []
     assert not one.gossiped(one.transaction()[:-1] + b"?")
     assert one.penalties == [], "the sender may have another key at the peer's height"
-    forged = SignedReadiness(Readiness("a", key("a").public, 0, one.now_ms, 1), bytes(64))
+    forged = SignedReadiness(Readiness("a", key("a").public, 0, one.now_ms, 1), BLANK_SIGNATURE)
     assert not one.gossiped(one.signed(ProposalVote(bytes(16), "for", (forged,))))
     codes = [code for _, code in one.penalties]
     assert codes == ["readiness.wrong_signature"]

@@ -46,6 +46,7 @@ from node.validators.sets import check_store
 from simulator.checks.invariants import INVARIANTS, Certified
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed
+from tests.support.signatures import BLANK_SIGNATURE
 
 ALL_BUT_CERTIFIED = [each for each in INVARIANTS if each is not Certified]
 """All invariants but the one that a quorum signs each block. They include no equivocation."""
@@ -333,7 +334,7 @@ def test_forged_or_weak_statement_changes_nothing(network: Simulation) -> None:
         approvals = (recovery.approvals[0], Approval(principal, key.public, signature))
         return replace(checkpoint, recoveries=(replace(recovery, approvals=approvals),))
 
-    unsigned = replace(recovery.approvals[1], signature=bytes(64))
+    unsigned = replace(recovery.approvals[1], signature=BLANK_SIGNATURE)
     forgeries = [
         half.checkpoint,
         replace(checkpoint, recoveries=half.checkpoint.recoveries),

@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 from nacl import bindings
 
 from chain.errors import InvalidMessage
-from chain.keys import SigningKey, verify
+from chain.keys import ED25519, SigningKey, verify
 from chain.signatures import GROUP_ORDER, BatchVerifier, Claim, verdicts
 from chain.transaction import SIGNED, signing_payload
 from ledger.actions import Action
@@ -48,13 +48,13 @@ def vectors() -> Iterator[tuple[Claim, bool]]:
         ):
             yield VALID._replace(signature=signature), True
             yield Claim(KEY.public, signature, b"another"), False
-        yield VALID._replace(signature=point + bytes(32)), False
-    scalar = int.from_bytes(VALID.signature[32:], "little")
+        yield VALID._replace(signature=ED25519 + point + bytes(32)), False
+    scalar = int.from_bytes(VALID.signature[-32:], "little")
     too_large = (scalar + GROUP_ORDER).to_bytes(32, "little")
-    yield VALID._replace(signature=VALID.signature[:32] + too_large), False
-    for bit in range(0, 512, 3):
+    yield VALID._replace(signature=VALID.signature[:-32] + too_large), False
+    for bit in range(0, 520, 3):
         flipped = int.from_bytes(VALID.signature, "little") ^ 1 << bit
-        yield VALID._replace(signature=flipped.to_bytes(64, "little")), False
+        yield VALID._replace(signature=flipped.to_bytes(65, "little")), False
 
 
 def test_python_follows_the_cofactored_rule() -> None:
@@ -93,7 +93,9 @@ def test_every_action_rejects_a_signing_key_of_mixed_order() -> None:
     blocks = care_scenario(Harness())
     actions = [action for block in blocks for each in block for action in each.actions]
     actions.append(joining("hospital-a-admin", card_of("clinic")))
-    keys = {bindings.crypto_core_ed25519_add(KEY.public, each) for each in SMALL_ORDER}
+    keys = {
+        ED25519 + bindings.crypto_core_ed25519_add(KEY.public[1:], each) for each in SMALL_ORDER
+    }
     tested = set()
     for action, key in product(actions, keys - {KEY.public}):
         for changed in with_signing_key(action, key):

@@ -49,6 +49,7 @@ from simulator.adversary import Adversary
 from simulator.consortium import enroll_action
 from simulator.runtime.network import Frame, with_byte_costs
 from simulator.simulation import Simulation
+from tests.support.signatures import BLANK_SIGNATURE
 
 pytestmark = pytest.mark.long
 
@@ -141,7 +142,8 @@ class EarlyEvidence(Flooder):
     def item(self, view: int) -> bytes:
         height = self.height + 1_000
         first, second = (
-            SignedVote(self.me, Prepare(height, view, name), bytes(64)) for name in self.hashes(2)
+            SignedVote(self.me, Prepare(height, view, name), BLANK_SIGNATURE)
+            for name in self.hashes(2)
         )
         return EVIDENCE.encode(Evidence(first, second))
 

@@ -15,6 +15,7 @@ from storage.integrity import create_store, open_store
 from storage.memory import MemoryKeyValues, memory_store
 from storage.protocols import DiskFile
 from storage.store import LedgerStore
+from tests.support.signatures import BLANK_SIGNATURE
 
 GENESIS = b"a genesis"
 GENESIS_HASH = sha256(GENESIS).digest()
@@ -43,7 +44,7 @@ class Chain:
         tip = self.store.tip()
         assert tip is not None
         writes = writes or {}
-        signed = [SignedTransaction(body, bytes(64)) for body in bodies]
+        signed = [SignedTransaction(body, BLANK_SIGNATURE) for body in bodies]
         results = results or (OK,) * len(signed)
         staged = self.store.stage(writes)
         transactions = MerkleTree([merkle_leaf(each.id, each.signature) for each in signed])

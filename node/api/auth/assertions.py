@@ -19,6 +19,7 @@ from typing import Any, Final
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
+from chain.keys import without_suite
 from client.files import write_atomically
 from limits.budget import FairBudget
 from node.api.auth.access import Party
@@ -86,11 +87,13 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
 
 
 def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
-    """Returns the key among `keys` (Ed25519, 32 bytes) that signed `assertion`, or None."""
+    """Returns the key among the ledger's `keys` that signed `assertion`, or None."""
     for key in keys:
         try:
             jwt.PyJWS().decode(
-                assertion, Ed25519PublicKey.from_public_bytes(key), algorithms=[EDDSA]
+                assertion,
+                Ed25519PublicKey.from_public_bytes(without_suite(key)),
+                algorithms=[EDDSA],
             )
         except (jwt.PyJWTError, ValueError):
             continue

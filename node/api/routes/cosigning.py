@@ -16,7 +16,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
-from chain.keys import check_encryption_key, check_public_key, verify
+from chain.keys import check_encryption_key, check_public_key, check_suite, verify
 from client.wallets.cosigning import (
     JOIN_PAGE,
     PATH,
@@ -166,6 +166,7 @@ async def post_cosigning_signature(call: Call) -> web.Response:
     """Adds the co-signer's signature to a co-signing session (step 3 of 3)."""
     found = _found(call)
     signature = from_document(Cosignature, await read_document(call.request)).signature
+    check_suite(signature, "body.signature")
 
     def verifies() -> bool:
         if found.card is None or found.draft is None:

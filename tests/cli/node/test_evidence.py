@@ -3,6 +3,7 @@
 from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import Prepare
 from tests.cli.supply_commands import SupplyCommands
+from tests.support.signatures import BLANK_SIGNATURE
 
 
 def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
@@ -11,7 +12,8 @@ def test_evidence_names_the_member_and_both_votes(cli: SupplyCommands) -> None:
         "node", "evidence", "--as", "hospital-a"
     )
     votes = [
-        SignedVote("hospital-b", Prepare(7, 1, each), bytes(64)) for each in (b"x" * 32, b"y" * 32)
+        SignedVote("hospital-b", Prepare(7, 1, each), BLANK_SIGNATURE)
+        for each in (b"x" * 32, b"y" * 32)
     ]
     node.evidence = (VerifiedEvidence(Evidence(*votes), bytes(32)),)
     try:

@@ -9,6 +9,7 @@ import pytest
 from aiohttp import test_utils, web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
+from chain.keys import without_suite
 from client.builder import AccessClaim
 from client.wallets.wallet import card, new_wallet
 from gateway.patients import webhook as patient_webhook
@@ -57,7 +58,9 @@ async def test_patients_hospital_gets_a_signed_notification_without_content(
     assert [json.loads(body) for _, body, _ in receiver.received] == [
         {"height": each, "patients": [anna.hex()]} for each in (height - 1, height)
     ]
-    key = Ed25519PublicKey.from_public_bytes(harness.a.chain.wallet.signing_key.public)
+    key = Ed25519PublicKey.from_public_bytes(
+        without_suite(harness.a.chain.wallet.signing_key.public)
+    )
     for _, body, signature in receiver.received:
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from chain.card import sign_card
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis, Member, NodeEntry
-from chain.keys import SigningKey
+from chain.keys import ED25519, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transaction import (
     SIGNED,
@@ -211,7 +211,7 @@ def node_of(member: str) -> NodeEntry:
     return NodeEntry(key(f"{member} votes").public, certificate, ("127.0.0.1:1",))
 
 
-UNSIGNED: Final = b"to be signed".ljust(64)
+UNSIGNED: Final = ED25519 + b"to be signed".ljust(64)
 TO_SIGN: Final = (UNSIGNED,) * 4
 """A placeholder for the newcomer's card signatures, which `EdgeCaseHarness.signed` fills in."""
 

@@ -7,7 +7,8 @@ from typing import Any, Final, NamedTuple
 from msgspec import inspect
 from msgspec.structs import replace
 
-from chain.keys import EncryptionKey
+from chain.keys import ED25519, EncryptionKey
+from chain.types import PUBLIC_KEY_BYTES, SIGNATURE_BYTES
 from tests.ledger.harness import digest
 
 Steps = tuple[str | int, ...]
@@ -129,6 +130,9 @@ def _edge_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
     if shortest == 32:
         # The hash of an empty attachment, and small-order points for X25519 and Ed25519.
         found += [digest(""), ORDER_8.to_bytes(32, "little"), (1).to_bytes(32, "little")]
+    if shortest in {PUBLIC_KEY_BYTES, SIGNATURE_BYTES}:
+        numbers = (0, 1, ORDER_8, 2**256 - 1)
+        found += [ED25519 + each.to_bytes(shortest - 1, "little") for each in numbers]
     if shortest > 16:
         # Ids begin with their owner's id.
         found.append((value or bytes(shortest))[:-16] + bytes(16))

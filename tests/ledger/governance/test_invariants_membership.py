@@ -26,6 +26,7 @@ from ledger.schema.consortium import (
 from ledger.schema.fields import Side
 from ledger.schema.policies import VotingRules
 from tests.ledger.harness import ENCRYPTION, START_MS, DictState, Harness, key, person, principal
+from tests.support.signatures import BLANK_SIGNATURE
 
 MEMBERS = tuple(f"m{number}" for number in range(7))
 FOUNDERS = MEMBERS[:3]
@@ -97,7 +98,9 @@ class Membership(RuleBasedStateMachine):
     ) -> SignedReadiness:
         block = self.harness.next_block
         height, at_ms = block.height - 1 - behind, block.timestamp_ms - late_ms
-        return SignedReadiness(Readiness(member, key(name).public, height, at_ms, 1), bytes(64))
+        return SignedReadiness(
+            Readiness(member, key(name).public, height, at_ms, 1), BLANK_SIGNATURE
+        )
 
     def submit(self, by: str, action: ProposalOpen | ProposalVote | NodeAnnounce) -> str:
         return self.harness.submit(f"admin of {by}", action).code
@@ -125,7 +128,7 @@ class Membership(RuleBasedStateMachine):
         of = MEMBERS[MEMBERS.index(by) - 1] if acts_for == "another member" else by
         under = KEYS[KEYS.index(name) - 1] if acts_for == "another key" else name
         word = self.statement(of, under, behind=behind, late_ms=late_ms)
-        code = self.submit(by, NodeAnnounce(node(by, name), word, bytes(64)))
+        code = self.submit(by, NodeAnnounce(node(by, name), word, BLANK_SIGNATURE))
         assert (code == "ok") == allowed, code
         if allowed:
             self.nodes[by] = name

@@ -29,6 +29,7 @@ from tests.ledger.governance_harness import (
     votes_of,
 )
 from tests.ledger.harness import Harness, encoded, genesis, key, person
+from tests.support.signatures import BLANK_SIGNATURE
 
 FIRST = ("hospital-a", "hospital-b", "wholesaler")
 """The genesis validators. The regulator is a member without a node."""
@@ -109,7 +110,7 @@ def test_key_and_certificate_belong_to_one_member(harness: Harness) -> None:
     """Hospital B's key cannot be used to sign for the regulator."""
     taken = key(votes_of("hospital-b"))
     word = ready(harness, "regulator").readiness
-    stolen = SignedReadiness(replace(word, consensus_key=taken.public), bytes(64))
+    stolen = SignedReadiness(replace(word, consensus_key=taken.public), BLANK_SIGNATURE)
     entry = replace(node_of("regulator"), consensus_key=taken.public)
     assert harness.submit("admin-r", announcing(entry, stolen)) == Result(
         "node.key_taken", "actions[0].node.consensus_key"

@@ -26,6 +26,7 @@ from ledger.schema.record import RecordPut, RecordRetract
 from node.operator.founding import NEW_NETWORK
 from tests.network.harness import Testnet, in_half_an_hour_ms, running
 from tests.support.randomness import random_bytes
+from tests.support.signatures import BLANK_SIGNATURE
 
 pytestmark = pytest.mark.network
 AT = "hospital-a"
@@ -106,7 +107,7 @@ def sender_cases(forge: Forger) -> list[Case]:
         ),
         Case(
             "a wrong signature",
-            submission(SIGNED.encode(SignedTransaction(honest.body, bytes(64)))),
+            submission(SIGNED.encode(SignedTransaction(honest.body, BLANK_SIGNATURE))),
             400,
             "transaction.wrong_signature",
             "signature",

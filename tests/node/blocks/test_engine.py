@@ -27,6 +27,7 @@ from node.blocks.mempool import Mempool
 from p2p.limits import CONSENSUS_FRAME_BYTES_MAX
 from simulator.cluster import Violation
 from tests.node.lone_validator import LoneValidator
+from tests.support.signatures import BLANK_SIGNATURE
 
 
 def test_malformed_frame_penalizes_its_sender() -> None:
@@ -52,7 +53,7 @@ def test_non_validator_is_heard_only_over_its_own_connection(told_by: str, is_he
 
 def test_largest_packets_fit_in_the_queue() -> None:
     """Otherwise they would be dropped at every retransmission, and consensus would halt."""
-    signature = bytes(64)
+    signature = BLANK_SIGNATURE
     prepares = (SignedPrepare("b", signature),) * VALIDATORS_MAX
     asked = ViewChange(1, 1, PreparedCertificate(0, bytes(32), prepares))
     changes = (SignedViewChange("b", asked, signature),) * VALIDATORS_MAX
@@ -74,7 +75,7 @@ def test_stream_of_packets_does_not_keep_the_timers_from_running(
     """The silent primary's next packet always arrives while the engine checks the previous one."""
     with LoneValidator() as one:
         status = Status(10, 0, "new", Certificate(9, 0, bytes(32), ()), (), 1)
-        raw = PACKET.encode(Packet(Signed("e", status, bytes(64)), None))
+        raw = PACKET.encode(Packet(Signed("e", status, BLANK_SIGNATURE), None))
 
         async def slow_check(*_: object) -> None:
             await asyncio.sleep(0.1)

@@ -24,6 +24,7 @@ from node.blocks.proposals import TIMEOUTS_MAX
 from p2p.wire import TransactionBatch, TransactionItem
 from tests.ledger.planted import plant, raising
 from tests.node.lone_validator import LoneValidator
+from tests.support.signatures import BLANK_SIGNATURE
 
 NODE: Final = Path(__file__).parents[3] / "node"
 Proposal = Callable[[LoneValidator, bool], Executed]
@@ -132,7 +133,7 @@ def decided_before(one: LoneValidator, faulty: bool) -> Executed:
 @rejected_as("block.bad_transaction")
 def invalid_signature(one: LoneValidator, faulty: bool) -> Executed:
     signed = SIGNED.decode(one.transaction())
-    forged = SignedTransaction(signed.body, bytes(64)) if faulty else signed
+    forged = SignedTransaction(signed.body, BLANK_SIGNATURE) if faulty else signed
     return validate(one, one.executed(SIGNED.encode(forged)).block)
 
 
@@ -171,7 +172,9 @@ def expired_and_certified(one: LoneValidator, faulty: bool) -> Executed:
 def malformed_and_certified(one: LoneValidator, faulty: bool) -> Executed:
     block = one.executed(one.transaction()).block
     if faulty:
-        block = Block(block.header, (SIGNED.encode(SignedTransaction(b"no body", bytes(64))),))
+        block = Block(
+            block.header, (SIGNED.encode(SignedTransaction(b"no body", BLANK_SIGNATURE)),)
+        )
     return validate(one, block, certified=True)
 
 

@@ -60,6 +60,7 @@ from simulator.consortium import node_entry
 from tests.fuzz.strategies import all_codecs
 from tests.ledger.harness import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
+from tests.support.signatures import BLANK_SIGNATURE
 
 STRANGER: Final = "e"
 """A member that has a key but is not a validator."""
@@ -103,7 +104,7 @@ class ForgingKey(SigningKey):
         sign, place = super().sign, f"{domain.name}, {len(canonical)} bytes"
         other_domain = next(each for each in Domain if each != domain)
         wrong = {
-            f"{place}: all zeros": bytes(64),
+            f"{place}: all zeros": BLANK_SIGNATURE,
             f"{place}: wrong key": SigningKey(bytes(32)).sign(genesis_hash, domain, canonical),
             f"{place}: wrong network": sign(b"n" * 32, domain, canonical),
             f"{place}: wrong domain": sign(genesis_hash, other_domain, canonical),
@@ -319,7 +320,7 @@ def test_block_with_any_forged_prepare_is_not_adopted() -> None:
 def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:
     """Yields the path of every signature field in the type `shape`."""
     match shape:
-        case inspect.BytesType(min_length=64, max_length=64):
+        case inspect.BytesType(min_length=65, max_length=65):
             yield place
         case inspect.StructType(cls=kind, fields=fields):
             for each in fields:
@@ -335,7 +336,7 @@ def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:
 
 def signatures(value: object, place: str = "") -> Iterator[str]:
     """Yields the path of every signature in `value`, once per occurrence."""
-    if isinstance(value, bytes) and len(value) == 64:
+    if isinstance(value, bytes) and len(value) == len(BLANK_SIGNATURE):
         yield place
     elif isinstance(value, tuple):
         for each in value:

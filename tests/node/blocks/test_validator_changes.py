@@ -29,6 +29,7 @@ from tests.ledger.governance_harness import (
 )
 from tests.ledger.harness import key
 from tests.node.chain_builder import FIRST, FOUR, GENESIS, Chain, admit_regulator, plain
+from tests.support.signatures import BLANK_SIGNATURE
 
 
 @pytest.fixture
@@ -160,7 +161,7 @@ def test_export_certified_by_the_old_validators_does_not_verify(chain: Chain) ->
 
 def forged(chain: Chain) -> bytes:
     """Returns a validly signed transaction that contains a forged readiness statement."""
-    said = SignedReadiness(ready(chain, "regulator").readiness, bytes(64))
+    said = SignedReadiness(ready(chain, "regulator").readiness, BLANK_SIGNATURE)
     return chain.signed("admin-r", announcing(node_of("regulator"), said))
 
 

@@ -9,12 +9,13 @@ from ledger.prepare import Prepared
 from ledger.rules import Lane
 from node.backend import Committed, FreshBlock
 from node.blocks.waiting import FRESH_BLOCKS_MAX, Waiting
+from tests.support.signatures import BLANK_SIGNATURE
 
 PLACE = Committed(4, 1, OK)
 
 
 def block(height: int, *ids: bytes) -> FreshBlock:
-    signed = SignedTransaction(b"", bytes(64))
+    signed = SignedTransaction(b"", BLANK_SIGNATURE)
     body = Transaction(bytes(16), bytes(16), 0, (), (), ())
     prepared = [Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, Parameters()) for each in ids]
     return FreshBlock(height, height * 1_000, prepared, [OK] * len(ids))

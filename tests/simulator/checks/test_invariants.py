@@ -26,6 +26,7 @@ from simulator.checks.observers import Observer
 from simulator.cluster import Violation
 from simulator.runtime.machine import Committed
 from simulator.simulation import Simulation
+from tests.support.signatures import BLANK_SIGNATURE
 
 A, B = b"\xaa" * 32, b"\xbb" * 32
 
@@ -199,7 +200,7 @@ def test_s4_detects_equivocation_across_restarts(simulation: Simulation) -> None
 
 def view_change_record(height: int, view: int) -> VoteRecord:
     message = ViewChange(height, view, None)
-    return VoteRecord(height, view, view_change=Signed("a", message, bytes(64)))
+    return VoteRecord(height, view, view_change=Signed("a", message, BLANK_SIGNATURE))
 
 
 def test_s4_detects_a_vote_in_an_abandoned_view(simulation: Simulation) -> None:
@@ -214,7 +215,7 @@ def forged(certificate: Certificate, how: str) -> Certificate:
     seals = {
         "too few": certificate.seals[:2],
         "one twice": (first, *certificate.seals[:2]),
-        "unsigned": tuple(replace(seal, signature=bytes(64)) for seal in certificate.seals),
+        "unsigned": tuple(replace(seal, signature=BLANK_SIGNATURE) for seal in certificate.seals),
         "stranger": (*certificate.seals[:2], replace(first, validator="z")),
     }[how]
     return replace(certificate, seals=seals)
@@ -328,7 +329,7 @@ def locked(simulation: Simulation) -> invariants.LockedValue:
 
 
 def send_to_s6(simulation: Simulation, name: str, message: Message) -> None:
-    locked(simulation).sent(simulation.machines[name], Signed(name, message, bytes(64)))
+    locked(simulation).sent(simulation.machines[name], Signed(name, message, BLANK_SIGNATURE))
 
 
 def test_s6_detects_a_prepare_that_conflicts_with_a_possible_decision(

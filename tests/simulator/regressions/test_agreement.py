@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.certificate import Commit
+from chain.keys import ED25519
 from chain.validators import Validator, ValidatorSet
 from consensus.messages import NewView, Packet, Prepare, PrePrepare, ViewChange
 from consensus.tip import Tip
@@ -28,7 +29,7 @@ from tests.simulator.regressions.scripted_simulation import (
 
 @cache
 def public_key(number: int) -> bytes:
-    return nacl.bindings.crypto_sign_seed_keypair(sha256(b"%d" % number).digest())[0]
+    return ED25519 + nacl.bindings.crypto_sign_seed_keypair(sha256(b"%d" % number).digest())[0]
 
 
 def members(n: int) -> tuple[Tip, list[str]]:

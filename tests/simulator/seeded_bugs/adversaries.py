@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from chain.certificate import Commit
+from chain.keys import ED25519
 from consensus.messages import (
     NewView,
     Packet,
@@ -95,7 +96,7 @@ class Impersonator(Adversary):
         if packet.signed.sender != self.me or not isinstance(message, Prepare | Commit):
             return (frame,)
         forged = [
-            self.frame(frame.target, Signed(member, message, self.rng.randbytes(64)))
+            self.frame(frame.target, Signed(member, message, ED25519 + self.rng.randbytes(64)))
             for member in self.simulation.genesis.validators.members
             if member not in {self.me, frame.target}
         ]

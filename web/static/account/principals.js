@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { encodeAction } from "../lib/actions.js";
 import { hex, random } from "../lib/bytes.js";
-import { publicKey } from "../lib/crypto.js";
+import { signingKey } from "../lib/crypto.js";
 import { rotation } from "../lib/key-replacement.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
@@ -100,7 +100,7 @@ function Step({ name, action, ...form }) {
 /** @param {Props} props */
 function Block({ session, principal }) {
   async function block() {
-    const nobodys = hex(await publicKey("Ed25519", random(32)));
+    const nobodys = hex(await signingKey(random(32)));
     await session.submit([
       rotation({ id: principal.id, signing_key: nobodys, encryption_key: null }),
     ]);

@@ -1,8 +1,11 @@
 /** Wrappers around WebCrypto that take and return bytes. */
 
 import { concat, fromBase64url, fromHex, random, utf8 } from "./bytes.js";
+import { Problem } from "./problems.js";
 /** @import {Bytes} from "./bytes.js" */
 
+/** The suite number with which Ed25519 public keys and signatures start, as in `chain/keys.py`. */
+const ED25519 = 1;
 const NONCE_BYTES = 12;
 /** WebCrypto imports private keys as PKCS #8: this prefix, then the 32 bytes (RFC 8410 §7). */
 const PKCS8 = {
@@ -74,17 +77,26 @@ export async function x25519(secret, theirs) {
   );
 }
 
-/** Returns an Ed25519 signature. @param {Bytes} seed @param {Bytes} message */
-export const sign = async (seed, message) =>
+/** Returns the public signing key, with its suite number. @param {Bytes} seed */
+export const signingKey = async (seed) => concat([ED25519], await publicKey("Ed25519", seed));
+
+/** Returns a signature, with its suite number. @param {Bytes} seed @param {Bytes} message */
+export const sign = async (seed, message) => concat([ED25519], await signEd25519(seed, message));
+
+/** Returns a signature as RFC 8032 encodes it. @param {Bytes} seed @param {Bytes} message */
+export const signEd25519 = async (seed, message) =>
   new Uint8Array(await crypto.subtle.sign("Ed25519", await privateKey("Ed25519", seed), message));
 
 /**
- * Verifies an Ed25519 signature.
+ * Verifies a signature. Throws a `Problem` if it or the key is of an unknown suite.
  * @param {Bytes} signer @param {Bytes} signature @param {Bytes} message
  */
 export async function verify(signer, signature, message) {
-  const key = await crypto.subtle.importKey("raw", signer, "Ed25519", false, ["verify"]);
-  return crypto.subtle.verify("Ed25519", key, signature, message);
+  if (signer[0] !== ED25519 || signature[0] !== ED25519) throw new Problem("proof.unknown_suite");
+  const key = await crypto.subtle.importKey("raw", signer.subarray(1), "Ed25519", false, [
+    "verify",
+  ]);
+  return crypto.subtle.verify("Ed25519", key, signature.subarray(1), message);
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Replaces keys so that no interruption loses one, as in `client/wallets/key_replacement.py`. */
 
 import { hex, random } from "./bytes.js";
-import { publicKey } from "./crypto.js";
+import { signingKey } from "./crypto.js";
 import { encryptionKey } from "./hpke.js";
 import { Problem } from "./problems.js";
 import { newPrivateKey } from "./wallet.js";
@@ -17,7 +17,7 @@ const PRIVATE_KEYS_MAX = 64;
 export const cardOf = async ({ principal, kind, signingSeed, encryptionKeys }) => ({
   id: principal,
   kind,
-  signing_key: hex(await publicKey("Ed25519", signingSeed)),
+  signing_key: hex(await signingKey(signingSeed)),
   encryption_key: await encryptionKey(encryptionKeys[0]),
 });
 

@@ -1,7 +1,7 @@
 /** Staff sign in with their organization's OpenID Connect provider, and sign with a leased key. */
 
 import { hex } from "./bytes.js";
-import { publicKey } from "./crypto.js";
+import { signingKey } from "./crypto.js";
 import { request } from "./node.js";
 import { Problem } from "./problems.js";
 import { Session } from "./session.js";
@@ -49,7 +49,7 @@ export async function finish(network) {
   history.replaceState(null, "", location.pathname + page);
   if (!ticket || !code) throw new Problem("oidc.not_accepted");
   const wallet = newWallet("", network.member);
-  const signing_key = hex(await publicKey("Ed25519", wallet.signingSeed));
+  const signing_key = hex(await signingKey(wallet.signingSeed));
   /** @type {{session: string, kinds: string[]}} */
   const { session, kinds } = await (
     await post("finish", { ticket, state, code, signing_key })

@@ -1,7 +1,7 @@
 /** A signed-in user's wallet and API access. */
 
 import { base64url, fromUtf8, hex, randomId, utf8 } from "./bytes.js";
-import { decrypt, encrypt, hmac, sha256, sign } from "./crypto.js";
+import { decrypt, encrypt, hmac, sha256, signEd25519 } from "./crypto.js";
 import { stored } from "./database.js";
 import { fetchNetwork, isUnreachable, request } from "./node.js";
 import { Problem } from "./problems.js";
@@ -236,7 +236,7 @@ export class Session {
     const body = new URLSearchParams({
       grant_type: "client_credentials",
       client_assertion_type: "urn:ietf:params:oauth:client-assertion-type:jwt-bearer",
-      client_assertion: `${signed}.${base64url(await sign(signingSeed, utf8(signed)))}`,
+      client_assertion: `${signed}.${base64url(await signEd25519(signingSeed, utf8(signed)))}`,
     });
     return (await (await request("/auth/token", { method: "POST", body })).json()).access_token;
   }

@@ -3,7 +3,7 @@
 import { encodeAction } from "./actions.js";
 import { fromHex, random } from "./bytes.js";
 import { encode, pack } from "./codec.js";
-import { payload, publicKey, sha256, sign } from "./crypto.js";
+import { payload, sha256, sign, signingKey } from "./crypto.js";
 import { isUnreachable } from "./node.js";
 import { Problem } from "./problems.js";
 /** @import {Action} from "./actions.js" */
@@ -31,11 +31,7 @@ const AHEAD_MS_MAX = 7_200_000;
  */
 export async function approve(genesisHash, { principal, signingSeed }, sender, nonce, actions) {
   const covered = payload(genesisHash, "approval", pack([fromHex(sender), nonce, actions]));
-  return [
-    fromHex(principal),
-    await publicKey("Ed25519", signingSeed),
-    await sign(signingSeed, covered),
-  ];
+  return [fromHex(principal), await signingKey(signingSeed), await sign(signingSeed, covered)];
 }
 
 /**

@@ -101,6 +101,7 @@ export async function readCheckpoint(file, genesis) {
       return Object.assign(blocks, { recovered, statements });
     }
   } catch (cause) {
+    if (cause instanceof Problem && cause.code === "proof.unknown_suite") throw cause;
     throw new Problem(network ? "proof.broken_checkpoint" : "proof.no_checkpoint", { cause });
   }
   throw new Problem("proof.foreign_checkpoint");
@@ -316,7 +317,7 @@ async function certified(header, certificate, validators, genesis) {
     const key = validators.keys.get(member);
     need(key && member > (signers.at(-1) ?? ""), "proof.unsigned", `${place}: signers`);
     need(
-      await verify(key, bytes(signature, 64), message),
+      await verify(key, bytes(signature), message),
       "proof.unsigned",
       `${place}: signature of ${member}`,
     );
@@ -363,7 +364,7 @@ const readValidators = async (raw) => ({ keys: new Map(decode(raw)[0]), hash: aw
 async function readTransaction(raw) {
   const [body, signature] = array(decode(bytes(raw)), 2);
   const id = await sha256(bytes(body));
-  return { id, body, leaf: concat(id, bytes(signature, 64)) };
+  return { id, body, leaf: concat(id, bytes(signature)) };
 }
 
 /**

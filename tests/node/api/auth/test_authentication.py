@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from chain.keys import SigningKey
+from chain.keys import SigningKey, without_suite
 from node.api.auth.assertions import Claims, ReplayGuard
 from node.api.auth.tokens import Tokens
 from node.api.server.app import make_app
@@ -29,7 +29,7 @@ def part(document: Any) -> str:
 def signed(node: Node, claims: dict[str, Any], **header: Any) -> str:
     """Returns an assertion with exactly these claims, validly signed by the clinician."""
     text = f"{part({'alg': 'EdDSA', 'typ': 'JWT'} | header)}.{part(claims)}"
-    signature = node.cast.clinician.signing_key.sign_raw(text.encode())
+    signature = without_suite(node.cast.clinician.signing_key.sign_raw(text.encode()))
     return f"{text}.{base64.urlsafe_b64encode(signature).rstrip(b'=').decode()}"
 
 

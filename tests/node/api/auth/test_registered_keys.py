@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from chain.errors import InvalidMessage
-from chain.keys import SigningKey
+from chain.keys import ED25519, SigningKey, without_suite
 from chain.transaction import SIGNED
 from client.wallets.wallet import Wallet
 from client.wire import SUBMISSION, Submission, to_base64url
@@ -169,7 +169,7 @@ async def test_ledger_key_needs_no_kid_and_cannot_be_replaced_by_a_registered_on
     head = to_base64url(json.dumps({"alg": "EdDSA", "kid": "ec"}).encode())
     for key, status in ((raw, 200), (SigningKey(b"w" * 32), 401)):
         claims = registry.assertion(clinician, EC_KEY, "ES384", "ec").split(".")[1]
-        signature = to_base64url(key.sign_raw(f"{head}.{claims}".encode()))
+        signature = to_base64url(without_suite(key.sign_raw(f"{head}.{claims}".encode())))
         reply = await registry.node.sign_in(f"{head}.{claims}.{signature}")
         assert reply.status == status
 
@@ -260,7 +260,7 @@ async def test_a_transaction_is_still_signed_with_the_ledgers_key(registry: Regi
     built, _ = node.transactions.open_category()
     signed = SIGNED.decode(built.raw)
     raw = EC_KEY.sign(signed.body, ec.ECDSA(hashes.SHA384()))
-    other = SIGNED.encode(msgspec.structs.replace(signed, signature=raw[-64:]))
+    other = SIGNED.encode(msgspec.structs.replace(signed, signature=ED25519 + raw[-64:]))
 
     async def submitted(transaction: bytes) -> Reply:
         return await node.ask(

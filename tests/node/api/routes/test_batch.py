@@ -16,6 +16,7 @@ from node.api.routes.batch import Frames
 from node.api.server.limits import BATCH_GROUP_MAX
 from node.backend import Busy
 from tests.node.api.conftest import Node, Reply
+from tests.support.signatures import BLANK_SIGNATURE
 
 MSGPACK = {"Content-Type": "application/msgpack"}
 
@@ -51,7 +52,7 @@ async def test_verifies_in_groups_and_responds_in_order(node: Node) -> None:
 
 async def test_bad_transaction_is_reported_and_the_others_continue(node: Node) -> None:
     first, second, third = built(node, 3)
-    forged = SIGNED.encode(SignedTransaction(second.signed.body, bytes(64)))
+    forged = SIGNED.encode(SignedTransaction(second.signed.body, BLANK_SIGNATURE))
     noise = b"\x00\x00\x00\x03\xc1bc"
     reply = await stream(node, frame(first.raw) + noise + frame(forged) + frame(third.raw))
     answers = lines(reply)

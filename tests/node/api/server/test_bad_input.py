@@ -17,6 +17,7 @@ from node.api.server.parameters import Parameter
 from node.backend import Busy
 from node.operator.logs import JsonLines, RedactingFilter
 from tests.node.api.conftest import Node
+from tests.support.signatures import BLANK_SIGNATURE
 
 MARK = "tellmenot"
 ID = "0" * 64
@@ -233,7 +234,7 @@ async def test_rejects_malformed_bodies(
 async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, ...], str]]:
     transactions = node.transactions
     built = transactions.enroll(transactions.newcomer())
-    other_key = SignedTransaction(built.signed.body, bytes(64))
+    other_key = SignedTransaction(built.signed.body, BLANK_SIGNATURE)
     builder = transactions.builder(node.cast.unenrolled)
     builder.rotate_keys(
         node.cast.unenrolled.principal, None, node.cast.unenrolled.encryption_keys[0].public, 0
