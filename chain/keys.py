@@ -19,6 +19,9 @@ from chain.types import SIGNATURE_BYTES, PublicKey, Unsigned
 
 ED25519: Final = b"\1"
 """The suite number with which Ed25519 public keys and signatures start."""
+ENCRYPTION_SUITE: Final = 2
+"""The number of the only HPKE cipher suite (RFC 9180): ML-KEM-768 with X25519."""
+ENCRYPTION_KEY_BYTES: Final = 1_184 + 32
 
 _PREFIX: Final = b"medlock/1"
 _X25519_BYTES: Final = 32
@@ -32,8 +35,13 @@ _X25519_SMALL_ORDER: Final = (
 )
 """The X25519 public keys of order 1, 2, 4 and 8, on Curve25519 and its twist (RFC 7748, 6.1 and 7).
 They are unsafe, because the shared secret is zero for every private key."""
-_ML_KEM_SEED_BYTES: Final = 32
+_ML_KEM_VECTOR_BYTES: Final = 1_152
 _ML_KEM_MODULUS: Final = 3_329
+_ONES: Final = int.from_bytes(b"\1\0\0" * (_ML_KEM_VECTOR_BYTES // 3), "little")
+"""A number with a 1 in each 24-bit slot. One slot of an ML-KEM key holds two coefficients."""
+_COEFFICIENTS: Final = _ONES * 0xFFF
+_HEADROOM: Final = _ONES * (0x1000 - _ML_KEM_MODULUS)
+_CARRIES: Final = _ONES * 0x1000
 
 
 class Domain(bytes, Enum):
@@ -51,19 +59,6 @@ class Domain(bytes, Enum):
     CARD = b"card"
     TRANSPORT_OWNER = b"transport-owner"
     RECOVERY = b"recovery"
-
-
-class Suite(Enum):
-    """HPKE cipher suites (RFC 9180) for sealing a key. The number is stored with the data."""
-
-    X25519 = 1
-    ML_KEM_768_X25519 = 2
-
-
-_PUBLIC_BYTES: Final = {
-    Suite.X25519.value: _X25519_BYTES,
-    Suite.ML_KEM_768_X25519.value: 1_184 + _X25519_BYTES,
-}
 
 
 class EncryptionKey(Record, frozen=True):
@@ -150,14 +145,20 @@ def check_public_key(public_key: PublicKey, field: str) -> None:
         raise InvalidMessage("key.invalid_point", field, "not a valid Ed25519 public key")
 
 
+def check_encryption_suite(suite: int, field: str) -> None:
+    """Raises `InvalidMessage` unless `suite`, that of the encryption key `field`, is known."""
+    if suite != ENCRYPTION_SUITE:
+        cause = f"unknown encryption suite; expected {ENCRYPTION_SUITE}"
+        raise InvalidMessage("key.unknown_suite", f"{field}.suite", cause)
+
+
 def check_encryption_key(key: EncryptionKey, field: str) -> None:
     """Raises `InvalidMessage` for a key that cannot be sealed to: an unknown suite, a wrong length,
     an X25519 key of small order, or an ML-KEM key that fails FIPS 203, 7.2."""
-    expected = _PUBLIC_BYTES.get(key.suite)
-    if expected is None:
-        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
-    if len(key.public) != expected:
-        raise InvalidMessage("key.wrong_length", f"{field}.public", f"expected {expected} bytes")
+    check_encryption_suite(key.suite, field)
+    if len(key.public) != ENCRYPTION_KEY_BYTES:
+        cause = f"expected {ENCRYPTION_KEY_BYTES} bytes"
+        raise InvalidMessage("key.wrong_length", f"{field}.public", cause)
     if not (_is_x25519(key.public[-_X25519_BYTES:]) and _is_ml_kem(key.public[:-_X25519_BYTES])):
         raise InvalidMessage("key.invalid_point", f"{field}.public", "weak or malformed public key")
 
@@ -172,8 +173,8 @@ def _is_x25519(public: bytes) -> bool:
 def _is_ml_kem(public: bytes) -> bool:
     """Returns whether the bytes are a valid ML-KEM public key: all 12-bit coefficients must be
     below the modulus. The last 32 bytes are a seed and are not checked."""
-    vector = public[:-_ML_KEM_SEED_BYTES]
-    return all(
-        low | (middle & 0x0F) << 8 < _ML_KEM_MODULUS and middle >> 4 | high << 4 < _ML_KEM_MODULUS
-        for low, middle, high in zip(vector[::3], vector[1::3], vector[2::3], strict=True)
-    )
+    vector = int.from_bytes(public[:_ML_KEM_VECTOR_BYTES], "little")
+    # Adding the headroom to a coefficient carries into its 13th bit exactly if it is too large.
+    # Two long additions cost far less than a loop over 768 coefficients.
+    even, odd = vector & _COEFFICIENTS, (vector >> 12) & _COEFFICIENTS
+    return not ((even + _HEADROOM) | (odd + _HEADROOM)) & _CARRIES

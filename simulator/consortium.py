@@ -6,7 +6,7 @@ from hashlib import sha256
 from typing import Final
 
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
-from chain.keys import EncryptionKey, SigningKey
+from chain.keys import ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey, SigningKey
 from chain.readiness import SignedReadiness
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from chain.transport import sign_transport_owner, transport_certificate
@@ -23,7 +23,7 @@ MEMBERS_MAX: Final = len(NAMES)
 PARAMETERS: Final = Parameters(
     state_buckets=16, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
 )
-_ENCRYPTION: Final = EncryptionKey(1, b"e" * 32)
+_ENCRYPTION: Final = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
 ADDRESSES: Final = ("127.0.0.1:1",)
 """A placeholder address for every node; the simulated network ignores it."""
 VALID_MS: Final = 1_800_000

@@ -11,7 +11,6 @@ import click
 import msgspec
 
 from chain.document import to_document
-from chain.keys import Suite
 from chain.types import PrincipalKind
 from cli.arguments import PRINCIPAL_ID, hex_id, output_option, passphrase_option
 from cli.connection import (
@@ -78,13 +77,6 @@ wallet = click.Group("wallet", [cosign])
     is_flag=True,
     help="Create a demo wallet named FILE in the test network, using the network's passphrase.",
 )
-@click.option(
-    "--suite",
-    type=click.Choice(["1", "2"]),
-    default="2",
-    show_default=True,
-    help="Key encapsulation: 2 is ML-KEM-768 with X25519; 1 is X25519 only, for browsers.",
-)
 @click.option("--asset", help="The asset identifier (GIAI, GRAI) of a measuring device.")
 @click.option(
     "--principal",
@@ -100,7 +92,6 @@ def new(  # noqa: PLR0913 - one parameter per option
     kind: PrincipalKind,
     org: str | None,
     demo: bool,
-    suite: str,
     asset: str | None,
     principal: bytes | None,
     directory: Path | None,
@@ -133,7 +124,7 @@ def new(  # noqa: PLR0913 - one parameter per option
         passphrase = read_passphrase(
             "New passphrase", os.environ, descriptor=passphrase_fd, confirm=True
         )
-    made = new_wallet(kind, org, os.urandom, suite=Suite(int(suite)))
+    made = new_wallet(kind, org, os.urandom)
     if named is not None:
         made = msgspec.structs.replace(made, principal=named)
     limits = MODERATE if network is None else RANDOM_PASSPHRASE

@@ -1,10 +1,10 @@
 """Seals a secret to one recipient's public key with HPKE (RFC 9180) in base mode.
 
-Suite 2, the default, combines ML-KEM-768 and X25519, so that stored data stays confidential even if
-one of them is broken later. Suite 1 is X25519 alone, which browsers support. Both use HKDF-SHA256
-and AES-256-GCM. A raw suite 2 public key is 1,184 bytes of ML-KEM-768 followed by 32 bytes of
-X25519. A private key is a 32-byte seed that SHAKE-256 expands to the 64-byte ML-KEM-768 seed and
-the X25519 key (X-Wing, draft-connolly-cfrg-xwing-kem, section 5.2).
+The only suite, number 2, combines ML-KEM-768 and X25519, so that stored data stays confidential
+even if one of them is broken later. It uses HKDF-SHA256 and AES-256-GCM. A raw public key is 1,184
+bytes of ML-KEM-768 followed by 32 bytes of X25519. A private key is a 32-byte seed that SHAKE-256
+expands to the 64-byte ML-KEM-768 seed and the X25519 key (X-Wing, draft-connolly-cfrg-xwing-kem,
+section 5.2).
 """
 
 from collections.abc import Callable
@@ -22,12 +22,12 @@ from cryptography.hazmat.primitives.hpke import (
     KEM,
     MLKEM768X25519PrivateKey,
     MLKEM768X25519PublicKey,
+    Suite,
 )
-from cryptography.hazmat.primitives.hpke import Suite as HpkeSuite
 from msgspec import Meta
 
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey, Suite, check_encryption_key
+from chain.keys import ENCRYPTION_SUITE, EncryptionKey, check_encryption_key, check_encryption_suite
 from chain.types import Unsigned
 from client.errors import Tampered
 from client.redacted import Redacted
@@ -41,13 +41,9 @@ _X25519_BYTES: Final = 32
 
 PRIVATE_BYTES: Final = 32
 SEALED_BYTES_MAX: Final = 2_048
-"""The size limit of a sealed key. A 32-byte key seals to 80 bytes with X25519, or 1,168 with
-ML-KEM-768 added."""
+"""The size limit of a sealed key. A 32-byte key seals to 1,168 bytes."""
 
-_SUITES: Final = {
-    Suite.X25519: HpkeSuite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM),
-    Suite.ML_KEM_768_X25519: HpkeSuite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM),
-}
+_HPKE: Final = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 
 
 class PrivateKey(Redacted, frozen=True, dict=True, gc=True):
@@ -57,24 +53,29 @@ class PrivateKey(Redacted, frozen=True, dict=True, gc=True):
     secret: Annotated[bytes, Meta(min_length=PRIVATE_BYTES, max_length=PRIVATE_BYTES)]
 
     @cached_property
-    def public(self) -> EncryptionKey:
+    def parts(self) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
+        """The two keys that the seed expands to. Raises `InvalidMessage` if the key is invalid."""
         check_private_key(self, "private_key")
-        if self.suite == Suite.X25519.value:
-            private = X25519PrivateKey.from_private_bytes(self.secret)
-            return EncryptionKey(self.suite, private.public_key().public_bytes_raw())
-        mlkem, x25519 = _hybrid_parts(self.secret)
+        secret = shake_256(self.secret).digest(_MLKEM_SEED_BYTES + _X25519_BYTES)
+        return (
+            MLKEM768PrivateKey.from_seed_bytes(secret[:_MLKEM_SEED_BYTES]),
+            X25519PrivateKey.from_private_bytes(secret[_MLKEM_SEED_BYTES:]),
+        )
+
+    @cached_property
+    def public(self) -> EncryptionKey:
+        mlkem, x25519 = self.parts
         raw = mlkem.public_key().public_bytes_raw() + x25519.public_key().public_bytes_raw()
         return EncryptionKey(self.suite, raw)
 
 
-def new_private_key(suite: Suite, random: Random) -> PrivateKey:
-    return PrivateKey(suite.value, random(PRIVATE_BYTES))
+def new_private_key(random: Random) -> PrivateKey:
+    return PrivateKey(ENCRYPTION_SUITE, random(PRIVATE_BYTES))
 
 
 def check_private_key(key: PrivateKey, field: str) -> None:
     """Raises `InvalidMessage` if `key` has an unknown cipher suite or the wrong length."""
-    if key.suite not in {suite.value for suite in Suite}:
-        raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
+    check_encryption_suite(key.suite, field)
     if len(key.secret) != PRIVATE_BYTES:
         raise InvalidMessage("key.wrong_length", field, f"expected a key of {PRIVATE_BYTES} bytes")
 
@@ -86,9 +87,10 @@ def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
     the public key is invalid.
     """
     check_encryption_key(to, "encryption_key")
-    suite = Suite(to.suite)
     try:
-        return _SUITES[suite].encrypt(plaintext, _public(suite, to.public), info=info)
+        mlkem = MLKEM768PublicKey.from_public_bytes(to.public[:_MLKEM_PUBLIC_BYTES])
+        x25519 = X25519PublicKey.from_public_bytes(to.public[_MLKEM_PUBLIC_BYTES:])
+        return _HPKE.encrypt(plaintext, MLKEM768X25519PublicKey(mlkem, x25519), info=info)
     except ValueError:
         raise InvalidMessage("key.invalid_point", "encryption_key", "invalid public key") from None
 
@@ -97,36 +99,13 @@ def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:
     """Decrypts the output of `seal`. `info` must be the HPKE context that was used for sealing.
     Raises `Tampered` if `key` or `info` is wrong, or if `sealed` was modified."""
     try:
-        return _SUITES[Suite(key.suite)].decrypt(sealed, _private(key), info=info)
+        return _HPKE.decrypt(sealed, MLKEM768X25519PrivateKey(*key.parts), info=info)
     except (InvalidTag, ValueError):
         raise Tampered(
             "sealing.does_not_open",
             "the sealed key was modified, was made for other data, or was sealed to another key",
             "download the sealed key again from another node",
         ) from None
-
-
-def _public(suite: Suite, raw: bytes) -> X25519PublicKey | MLKEM768X25519PublicKey:
-    x25519 = X25519PublicKey.from_public_bytes(raw[-_X25519_BYTES:])
-    if suite is Suite.X25519:
-        return x25519
-    mlkem = MLKEM768PublicKey.from_public_bytes(raw[:_MLKEM_PUBLIC_BYTES])
-    return MLKEM768X25519PublicKey(mlkem, x25519)
-
-
-def _private(key: PrivateKey) -> X25519PrivateKey | MLKEM768X25519PrivateKey:
-    check_private_key(key, "private_key")
-    if key.suite == Suite.X25519.value:
-        return X25519PrivateKey.from_private_bytes(key.secret)
-    return MLKEM768X25519PrivateKey(*_hybrid_parts(key.secret))
-
-
-def _hybrid_parts(seed: bytes) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
-    secret = shake_256(seed).digest(_MLKEM_SEED_BYTES + _X25519_BYTES)
-    return (
-        MLKEM768PrivateKey.from_seed_bytes(secret[:_MLKEM_SEED_BYTES]),
-        X25519PrivateKey.from_private_bytes(secret[_MLKEM_SEED_BYTES:]),
-    )
 
 
 def seeded(secret: bytes) -> Random:

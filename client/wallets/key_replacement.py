@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from chain.genesis import GenesisPrincipal
-from chain.keys import EncryptionKey, SigningKey, Suite
+from chain.keys import EncryptionKey, SigningKey
 from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import WalletError
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
@@ -84,7 +84,7 @@ def _with_new_key(keys: tuple[PrivateKey, ...], random: Random) -> tuple[Private
             f"the wallet already has the maximum of {PRIVATE_KEYS_MAX} encryption keys",
             "keep this wallet to decrypt existing data, and create a new one",
         )
-    return (*keys, new_private_key(Suite.ML_KEM_768_X25519, random))
+    return (*keys, new_private_key(random))
 
 
 def _move_to_front(

@@ -17,7 +17,7 @@ from chain.codec import Codec
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
-from chain.keys import EncryptionKey, SigningKey, Suite
+from chain.keys import EncryptionKey, SigningKey
 from chain.types import MemberId, PrincipalId, PrincipalKind
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import PrivateKey, Random, check_private_key, new_private_key
@@ -128,17 +128,16 @@ def new_wallet(
     organization: str | None,
     random: Random,
     *,
-    suite: Suite = Suite.ML_KEM_768_X25519,
     organization_keys: tuple[PrivateKey, ...] = (),
 ) -> Wallet:
     """Creates a wallet for a principal of type `kind`, with an ID and keys generated from `random`.
-    `suite` selects the encryption algorithms. `organization_keys` are for a service wallet."""
+    `organization_keys` are for a service wallet."""
     return Wallet(
         organization,
         random(16),
         kind,
         random(32),
-        (new_private_key(suite, random),),
+        (new_private_key(random),),
         organization_keys,
     )
 

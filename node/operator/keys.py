@@ -21,7 +21,7 @@ from chain.card import Card, sign_card
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Member, NodeEntry
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from chain.types import MemberId, Role
 from client.crypto.sealing import Random, new_private_key
 from client.errors import WalletError
@@ -115,7 +115,7 @@ def new_organization(
     member: str, name: str, role: Role, random: Random, *, with_node: bool
 ) -> Organization:
     """Generates the wallets, and optionally the node keys, of a new organization."""
-    gateway = new_private_key(Suite.ML_KEM_768_X25519, random)
+    gateway = new_private_key(random)
     service = new_wallet("service", member, random, organization_keys=(gateway,))
     administrator = new_wallet("administrator", member, random)
     node = new_node_keys(member, random) if with_node else None

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from chain.keys import ED25519, EncryptionKey, Suite
+from chain.keys import ED25519, ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey
 from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
@@ -67,7 +67,7 @@ def _entries() -> dict[bytes, bytes]:
         _HOSPITAL,
         "clinician",
         (ValidKey(ED25519 + b"k" * 32, None),),
-        EncryptionKey(Suite.X25519.value, b"e" * 32),
+        EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES),
     )
     entries = {PRINCIPAL.key(_READER): PRINCIPAL.encode(reader)}
     entries |= _consents(_READER, active) | _consents(organization_owner(_HOSPITAL), active)

@@ -15,7 +15,6 @@ from statistics import median
 from typing import Any, Final, TypeAlias
 from uuid import uuid4
 
-from chain.keys import Suite
 from client.api import Client
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import Recipient
@@ -103,7 +102,7 @@ async def permitted_read(testnet: Testnet, home: str, away: str) -> Request:
     """Writes a record at hospital `home`, whose patient permits hospital `away` to read it. Returns
     the FHIR request that reads the record."""
     member = Member.of(testnet, home)
-    patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+    patient = new_wallet("patient", None, os.urandom)
     builder = member.builder(member.wallet)
     ours = Recipient(member.wallet.author, member.wallet.organization_keys[0].public)
     key = builder.register_patient(card(patient), patient.signing_key, ours)

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Final, cast
 
 from chain.genesis import Parameters
-from chain.keys import ED25519, EncryptionKey, Suite
+from chain.keys import ED25519, ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey
 from client.fhir_json import Number, Value
 from gateway.core.chain import Chain
 from gateway.database.engines import open_database
@@ -118,7 +118,7 @@ class Hospital:
     records, and half of the others."""
 
     def __init__(self, folder: Path) -> None:
-        key = EncryptionKey(Suite.X25519.value, b"e" * 32)
+        key = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
         reader = PrincipalEntry(_OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key)
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters())

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from chain.keys import Suite
 from client.api import Client
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
@@ -72,7 +71,7 @@ def administrator_of(testnet: Testnet, member: str) -> Wallet:
 async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wallet]:
     """Enrolls `count` new services of `member` through its node, and returns their wallets."""
     genesis, administrator = load_genesis(testnet.genesis), administrator_of(testnet, member)
-    wallets = [new_wallet("service", member, os.urandom, suite=Suite.X25519) for _ in range(count)]
+    wallets = [new_wallet("service", member, os.urandom) for _ in range(count)]
     builder = TransactionBuilder(Network(genesis.chain_id, genesis.hash), administrator, os.urandom)
     for each in wallets:
         builder.enroll(card(each))

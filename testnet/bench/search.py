@@ -4,7 +4,6 @@ import os
 from pathlib import Path
 from typing import Final
 
-from chain.keys import Suite
 from client.api import Client
 from client.crypto.category import Recipient
 from client.transport import Request, Transport
@@ -53,7 +52,7 @@ async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> li
 async def _admit(transport: Transport, member: Member, size: int) -> Request:
     """Registers a patient with `size` records, one of them an allergy, and returns the FHIR search
     that finds it. The records skip FHIR validation, which would take most of the time."""
-    patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+    patient = new_wallet("patient", None, os.urandom)
     builder = member.builder(member.wallet)
     ours = Recipient(member.wallet.author, member.wallet.organization_keys[0].public)
     key = builder.register_patient(card(patient), patient.signing_key, ours)

@@ -3,15 +3,16 @@
 from chain.block import OK, ZERO_HASH, Header, Result, result_tree
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
-from chain.keys import Domain, EncryptionKey, SigningKey
+from chain.keys import Domain, SigningKey
 from chain.merkle import MerkleTree
 from chain.receipt import Receipt
 from chain.transaction import SIGNED, SignedTransaction, Transaction, merkle_leaf, sign_transaction
 from chain.transport import transport_certificate
 from chain.validators import ValidatorSet
+from tests.support.encryption import hybrid_key
 
 NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
-ENCRYPTION = EncryptionKey(1, b"e" * 32)
+ENCRYPTION = hybrid_key(b"e" * 32)
 
 
 class Harness:

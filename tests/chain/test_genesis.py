@@ -8,8 +8,8 @@ import pytest
 from chain.document import from_document, schema, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS, Genesis, Member, check_genesis
-from chain.keys import EncryptionKey
 from tests.chain.harness import Harness
+from tests.support.encryption import hybrid_key
 
 
 def test_json_and_binary_forms_have_the_same_hash(harness: Harness) -> None:
@@ -82,7 +82,7 @@ def test_rejects_invalid_genesis(harness: Harness) -> None:
     assert node is not None
     bad = {
         "text.unclear": replace_member(genesis, name="Hospital\x1b[2J"),
-        "key.invalid_point": replace_member(genesis, encryption_key=EncryptionKey(1, bytes(32))),
+        "key.invalid_point": replace_member(genesis, encryption_key=hybrid_key(bytes(32))),
         "certificate.malformed": replace_member(
             genesis, node=replace(node, transport_certificate=b"certificate")
         ),

@@ -17,6 +17,7 @@ from chain.keys import (
     payload,
     verify,
 )
+from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 KEY = SigningKey(b"k" * 32)
@@ -82,7 +83,7 @@ def test_repr_hides_the_secret_key() -> None:
     ("key", "field"),
     [
         (EncryptionKey(9, bytes(32)), "k.suite"),
-        (EncryptionKey(1, bytes(31)), "k.public"),
+        (hybrid_key(bytes(31)), "k.public"),
         (EncryptionKey(2, bytes(32)), "k.public"),
     ],
 )
@@ -114,19 +115,18 @@ def accepts(key: EncryptionKey) -> bool:
 
 
 @pytest.mark.parametrize("coordinate", [0, 1, PRIME - 1, *ORDER_8])
-def test_rejects_small_order_x25519_keys_in_every_suite(coordinate: int) -> None:
+def test_rejects_small_order_x25519_keys(coordinate: int) -> None:
     """OpenSSL also fails on these keys, whatever the private key is."""
     public = X25519PublicKey.from_public_bytes(x25519(coordinate))
     with pytest.raises(ValueError, match="computing shared key"):
         X25519PrivateKey.from_private_bytes(random_bytes(32)).exchange(public)
-    assert not accepts(EncryptionKey(1, x25519(coordinate)))
     assert not accepts(EncryptionKey(2, ML_KEM + x25519(coordinate)))
 
 
 def test_rejects_non_canonical_x25519_keys() -> None:
-    assert accepts(EncryptionKey(1, x25519(9)))
+    assert accepts(hybrid_key(x25519(9)))
     for coordinate in (*range(PRIME, 2**255), 2**255 + 9, 2**256 - 1):
-        assert not accepts(EncryptionKey(1, x25519(coordinate)))
+        assert not accepts(hybrid_key(x25519(coordinate)))
 
 
 @given(st.integers(0, 767), st.integers(0, 4_095))

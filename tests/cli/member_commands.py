@@ -17,7 +17,6 @@ import pytest
 import uvloop
 
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
-from chain.keys import Suite
 from chain.transport import transport_certificate
 from cli.keys import invitations
 from client.crypto.sealing import new_private_key
@@ -75,13 +74,11 @@ class StaffedConsortium(Consortium):
         )
         members = []
         for name, role in self.members:
-            key = new_private_key(Suite.X25519, self.random)
+            key = new_private_key(self.random)
             staff = []
             for suffix, kind in STAFF:
                 keys = (key,) if kind == "service" else ()
-                wallet = new_wallet(
-                    kind, name, self.random, suite=Suite.X25519, organization_keys=keys
-                )
+                wallet = new_wallet(kind, name, self.random, organization_keys=keys)
                 self.wallets[name + suffix] = wallet
                 staff.append(card(wallet))
             at = node if name == ME else None

@@ -19,7 +19,7 @@ from chain.block import Header, Result
 from chain.codec import Record
 from chain.document import to_document
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
-from chain.keys import SigningKey, Suite, verify, without_suite
+from chain.keys import SigningKey, verify, without_suite
 from chain.transaction import signing_payload
 from chain.transport import transport_certificate
 from client.builder import Network
@@ -65,7 +65,7 @@ class Consortium:
 def found_consortium(random: Random) -> Consortium:
     wallets, members = {}, []
     for index, (name, role) in enumerate(ROLES):
-        key = new_private_key(Suite.ML_KEM_768_X25519, random)
+        key = new_private_key(random)
         service = new_wallet("service", name, random, organization_keys=(key,))
         administrator = new_wallet("administrator", name, random)
         wallets[name] = service

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import Domain, SigningKey, Suite
+from chain.keys import Domain, SigningKey
 from chain.transaction import BODY, SIGNED
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryName, Recipient, open_category_key
@@ -154,7 +154,7 @@ def test_keys_rotate_with_proof_of_possession(
 ) -> None:
     wallet = consortium.wallets["hospital-a"]
     fresh = SigningKey(rng(32))
-    encryption = new_private_key(Suite.X25519, rng)
+    encryption = new_private_key(rng)
     builder = TransactionBuilder(consortium.network, wallet, rng)
     builder.rotate_keys(wallet.principal, fresh, encryption.public, 1_000)
     built = builder.sign(VALID_UNTIL_MS)

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import Suite
 from client.builder import AccessClaim, BuiltTransaction, Provision, ProxyScope, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient, open_category_key
 from client.crypto.content import content_id_of, reference_of
@@ -252,7 +251,7 @@ def test_requests_an_erasure(harness: Harness) -> None:
 @pytest.fixture
 def keys() -> dict[bytes, PrivateKey]:
     rng = random.Random(3).randbytes
-    return {bytes([each]) * 16: new_private_key(Suite.X25519, rng) for each in range(2)}
+    return {bytes([each]) * 16: new_private_key(rng) for each in range(2)}
 
 
 def sealed(keys: dict[bytes, PrivateKey], words: str) -> bytes:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from chain.keys import Suite
 from client.crypto.sealing import new_private_key
 from client.dispensing import TAG_BYTES, patient_of, tag_keys, tag_of
 from client.wallets.wallet import new_wallet
@@ -12,7 +11,7 @@ PATIENTS = [f"patient {number}" for number in range(50)]
 
 
 def site(*keys: bytes) -> tuple[bytes, ...]:
-    made = tuple(new_private_key(Suite.X25519, lambda size, key=key: key[:size]) for key in keys)
+    made = tuple(new_private_key(lambda size, key=key: key[:size]) for key in keys)
     return tag_keys(new_wallet("service", "pharmacy", random_bytes, organization_keys=made))
 
 

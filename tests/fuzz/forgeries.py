@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
-from chain.keys import EncryptionKey, SigningKey, Suite
+from chain.keys import EncryptionKey, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from client.builder import BuiltTransaction, TransactionBuilder
@@ -85,7 +85,7 @@ class Forger:
         random = self.harness.hospitals.random
         self.rng = Random(0)
         self.extra_seed, self.extra_id, self.category_secret = random(32), random(16), random(32)
-        self.extra_key = new_private_key(Suite.X25519, random)
+        self.extra_key = new_private_key(random)
         self.accepted: dict[str, list[bytes]] = defaultdict(list)
         """The ids in the actions that the ledger accepted, by field name."""
         self.successes = Counter[type]()

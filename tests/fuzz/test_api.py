@@ -28,7 +28,6 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
-from chain.keys import Suite
 from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import Recipient
@@ -156,14 +155,14 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
     }
     enrolling = TransactionBuilder(network.network, administrator, random_bytes)
     for kind in STAFF:
-        wallets[kind] = new_wallet(kind, AT, random_bytes, suite=Suite.X25519)
+        wallets[kind] = new_wallet(kind, AT, random_bytes)
         enrolling.enroll(card(wallets[kind]))
-    patient = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
+    patient = new_wallet("patient", None, random_bytes)
     wallets["patient"] = patient
     builder = TransactionBuilder(network.network, service, random_bytes)
     ours = Recipient(service.author, service.organization_keys[0].public)
     key = builder.register_patient(card(patient), patient.signing_key, ours)
-    other = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
+    other = new_wallet("patient", None, random_bytes)
     builder.register_patient(card(other), other.signing_key, ours)
     record = builder.put(b'{"resourceType":"Patient"}', key)
     binary = builder.put(b'{"contentType":"x/y","data":"AAAA","resourceType":"Binary"}', key)

@@ -26,7 +26,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 from chain.errors import InvalidMessage, Rejected
-from chain.keys import Suite
 from client.builder import Provision
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
@@ -123,10 +122,10 @@ class Scenario:
         self.site = self.sites[self.role.member]
         liz, self.liz = await harness.liz()
         chain, keyless = harness.a.gateway.chain, hospitals.random(16)
-        newcomer = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
+        newcomer = new_wallet("patient", None, hospitals.random)
         self.patients = (liz, keyless, newcomer.principal)
-        self.me = new_wallet(self.role.kind, self.role.member, hospitals.random, suite=Suite.X25519)
-        as_patient = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
+        self.me = new_wallet(self.role.kind, self.role.member, hospitals.random)
+        as_patient = new_wallet("patient", None, hospitals.random)
         builder = chain.builder()
         builder.register_patient(card(as_patient), as_patient.signing_key, chain.recipient)
         key = builder.register_without_keys(keyless, chain.recipient)

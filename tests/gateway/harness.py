@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from chain.block import Result
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters, Role
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
@@ -92,10 +92,7 @@ class Hospitals:
                 kind,
                 member,
                 self.random,
-                suite=Suite.X25519,
-                organization_keys=(new_private_key(Suite.X25519, self.random),)
-                if kind == "service"
-                else (),
+                organization_keys=(new_private_key(self.random),) if kind == "service" else (),
             )
             for kind in kinds
         }
@@ -217,7 +214,7 @@ class Harness:
     def __post_init__(self) -> None:
         self.solo = Solo(self.hospitals, self.path, self.clock)  # type: ignore[arg-type]
         self.solo.autocommit = True
-        self.anna = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
+        self.anna = new_wallet("patient", None, self.hospitals.random)
         self.gateways: list[Gateway] = []
         self.a = self.hospital("hospital-a")
         self.b = self.hospital("hospital-b")

@@ -7,7 +7,6 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from chain.keys import EncryptionKey
 from client.wallets.wallet import card, new_wallet
 from gateway.core import failures
 from gateway.core.follower import BlockConsumer, FollowedBlock
@@ -21,10 +20,11 @@ from storage.errors import StoreProblem
 from tests.gateway.following import epochs, log, running, settled
 from tests.gateway.harness import Harness
 from tests.gateway.unusual_blocks import arbitrary_values, injected, set_encryption_key
+from tests.support.encryption import hybrid_key
 from tests.support.waiting import async_until
 
 TEXT = b'{"resourceType":"Condition"}'
-UNUSABLE = EncryptionKey(1, bytes(32))
+UNUSABLE = hybrid_key(bytes(32))
 
 
 class Damaged(StoreProblem):

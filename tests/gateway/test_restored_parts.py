@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.genesis import NodeEntry
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey
@@ -166,7 +166,7 @@ class Pair:
         await self.peer.committed(built.id, TIMEOUT_S)
 
     async def register(self, gateway: Gateway) -> Patient:
-        wallet = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
+        wallet = new_wallet("patient", None, self.hospitals.random)
         builder, author = gateway.chain.builder(), gateway.chain.recipient
         key = builder.register_patient(card(wallet), wallet.signing_key, author)
         records = [builder.put(each, key) for each in (PERSON, b'{"resourceType":"Condition"}')]

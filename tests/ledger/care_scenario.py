@@ -4,7 +4,6 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from chain.keys import EncryptionKey
 from ledger.ids import access_id, restricted_category
 from ledger.prepare import Prepared
 from ledger.schema.care import (
@@ -91,6 +90,7 @@ from tests.ledger.harness import (
     registration,
     separation,
 )
+from tests.support.encryption import hybrid_key
 
 ANNA_SIGNS = [("anna", key("anna"))]
 CAROL_SIGNS = [("carol", key("carol"))]
@@ -222,7 +222,7 @@ def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
 def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
     crash, knee = case_of("anna", "crash"), case_of("anna", "knee")
     gone = case_of("anna", "erasure")
-    rekeyed = EncryptionKey(1, b"f" * 32)
+    rekeyed = hybrid_key(b"f" * 32)
     resealed = KeyReseal(person("anna"), 1, GENERAL, 0, digest("resealed too late"))
     return [
         [

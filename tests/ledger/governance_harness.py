@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from chain.block import OK, Result
 from chain.card import Card, sign_card
 from chain.genesis import Member, NodeEntry
-from chain.keys import EncryptionKey, SigningKey
+from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from chain.types import Role
@@ -41,6 +41,7 @@ from tests.ledger.harness import (
     person,
     principal,
 )
+from tests.support.encryption import hybrid_key
 
 ADMINISTRATORS = {
     "hospital-a": "admin-a",
@@ -85,9 +86,7 @@ def restore_card(name: str, role: Role, suffix: str = "") -> Card:
     ]
     staff = principal(admin, "administrator"), principal(service, "service")
     node = NodeEntry(key(votes).public, transport_certificate(key(connects)), (f"{name}:7000",))
-    content = Member(
-        name, name.title(), role, EncryptionKey(1, digest(admin)[:-1] + b"r"), staff, node
-    )
+    content = Member(name, name.title(), role, hybrid_key(digest(admin)[:-1] + b"r"), staff, node)
     return sign_card(content, map(key, names))
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from chain.block import Result
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
-from chain.keys import EncryptionKey, SigningKey
+from chain.keys import SigningKey
 from chain.transaction import (
     BODY,
     SIGNED,
@@ -34,12 +34,13 @@ from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.versions import RULE_SETS
+from tests.support.encryption import hybrid_key
 from tests.support.signatures import BLANK_SIGNATURE
 
 START_MS = 1_700_000_000_000
 BLOCK_MS = 1_000
 GENERAL = b"general".ljust(16, b".")
-ENCRYPTION = EncryptionKey(1, b"e" * 32)
+ENCRYPTION = hybrid_key(b"e" * 32)
 
 
 class DictState:
@@ -299,7 +300,7 @@ def first_keys(patient: str, actor: str = "doctor-a") -> PatientActivate:
 
 def recovery(patient: str, phone: str, actor: str = "doctor-a") -> RecoveryOpen:
     change = new_change(patient, phone, actor)
-    return RecoveryOpen(change, person(actor), key(phone).public, EncryptionKey(1, b"n" * 32))
+    return RecoveryOpen(change, person(actor), key(phone).public, hybrid_key(b"n" * 32))
 
 
 def merger(patient: str, into: str, actor: str | None = "doctor-a", name: str = "") -> PatientMerge:

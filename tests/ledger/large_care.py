@@ -7,7 +7,6 @@ from typing import Any, Final, get_args
 from msgspec.structs import replace
 
 from chain.card import CARD_PRINCIPALS_MAX, Card
-from chain.keys import Suite
 from chain.transaction import APPROVALS_MAX
 from client import endpoints
 from client.wallets.wallet import new_wallet
@@ -59,7 +58,7 @@ VOTES_NEEDED: Final = 6
 
 def largest_card(name: str) -> Card:
     """Returns a card with the longest name and keys, and the most principals and addresses."""
-    wallet = new_wallet("service", name, rng.randbytes, suite=Suite.ML_KEM_768_X25519)
+    wallet = new_wallet("service", name, rng.randbytes)
     hybrid, card = wallet.encryption_keys[0].public, governance.card_of(name)
     staff = [principal(f"{name} {each}", "clinician") for each in range(1, CARD_PRINCIPALS_MAX)]
     principals = tuple(replace(it, encryption_key=hybrid) for it in (card.principals[0], *staff))

@@ -11,7 +11,7 @@ from chain.block import BLOCK_TRANSACTIONS_MAX, RESULT
 from chain.card import CARD_PRINCIPALS_MAX, Card
 from chain.codec import Codec
 from chain.errors import InvalidMessage, Rejected
-from chain.keys import _PUBLIC_BYTES, EncryptionKey
+from chain.keys import ENCRYPTION_KEY_BYTES, EncryptionKey
 from ledger.execute import ExecutionFailed, check
 from ledger.request import Request
 from ledger.rules import TABLES
@@ -26,7 +26,7 @@ from tests.ledger.supply.large_goods import largest_shipment
 
 LIMITED_BY_CHECKS: Final[dict[tuple[type, str], int]] = {
     (Card, "principals"): CARD_PRINCIPALS_MAX,
-    (EncryptionKey, "public"): max(_PUBLIC_BYTES.values()),
+    (EncryptionKey, "public"): ENCRYPTION_KEY_BYTES,
 }
 """Lengths that a stateless check limits instead of the type, so as to give a better error."""
 _CHARACTERS: Final = "\U0001f600a0A"

@@ -16,7 +16,6 @@ from typing import Any
 
 import aiohttp
 
-from chain.keys import Suite
 from client.api import Client, connect
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.genesis_file import load_genesis
@@ -198,9 +197,7 @@ class Testnet:
         builder = TransactionBuilder(
             self.network, self.wallet("hospital-a-administrator"), random_bytes
         )
-        builder.enroll(
-            card(new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519))
-        )
+        builder.enroll(card(new_wallet("clinician", "hospital-a", random_bytes)))
         return builder.sign(in_half_an_hour_ms())
 
     async def commit(self, node: str, deadline_s: float = TIMEOUT_S) -> int:

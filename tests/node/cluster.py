@@ -9,7 +9,7 @@ from pathlib import Path
 
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
-from chain.keys import EncryptionKey, SigningKey
+from chain.keys import SigningKey
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from chain.transport import transport_certificate
 from ledger.actions import ACTION, Action
@@ -30,10 +30,11 @@ from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues
 from storage.store import LedgerStore
 from storage.votes import VoteStore
+from tests.support.encryption import hybrid_key
 from tests.support.waiting import TIMEOUT_S
 
 NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
-ENCRYPTION = EncryptionKey(1, b"e" * 32)
+ENCRYPTION = hybrid_key(b"e" * 32)
 PARAMETERS = Parameters(
     state_buckets=256, timeout_base_ms=200, timeout_ms_max=2_000, idle_timeout_ms=1_000
 )

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from chain.keys import EncryptionKey, SigningKey, Suite
+from chain.keys import SigningKey
 from ledger.actions import Action
 from ledger.schema.identity import PrincipalEnroll
 from simulator.campaign import prepare_worker
@@ -23,6 +23,7 @@ from simulator.simulation import Simulation
 from tests.simulator.upgrade.coverage_goals import UPGRADE_COVERAGE_GOALS
 from tests.simulator.upgrade.releases import Releases
 from tests.simulator.upgrade.run import run_upgrade
+from tests.support.encryption import hybrid_key
 from tests.support.next_version import NEW, OLD, BulletinPost, installed
 
 
@@ -31,7 +32,7 @@ def _bulletin(fresh: bytes) -> Action:
 
 
 def _weak_device(fresh: bytes) -> Action:
-    weak = EncryptionKey(Suite.X25519.value, b"e" * 32)
+    weak = hybrid_key(b"e" * 32)
     return PrincipalEnroll(fresh, "device", SigningKey(fresh * 2).public, weak)
 
 

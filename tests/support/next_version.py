@@ -13,7 +13,6 @@ from unittest.mock import patch
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from chain.keys import Suite
 from chain.transaction import ACTION_BYTES_MAX
 from chain.types import Hash, Milliseconds
 from ledger import actions
@@ -35,7 +34,7 @@ from storage.protocols import KeyValues
 OLD: Final = software.installed_software()
 NEW: Final = SoftwareVersion("0.2.0", 2, 1, 2)
 STRICTER: Final = "principal.weak_device"
-"""The error with which version 2 rejects a device whose encryption key is X25519 only."""
+"""The error with which version 2 rejects a device whose ML-KEM key is all zeros."""
 CONVERTED: Final = b"m/converted"
 
 
@@ -68,8 +67,8 @@ def _post(request: Request, action: BulletinPost) -> None:
 def _check(action: Action, field: str) -> None:
     check_action(action, field)
     match action:
-        case PrincipalEnroll(kind="device") if action.encryption_key.suite == Suite.X25519.value:
-            raise InvalidMessage(STRICTER, f"{field}.encryption_key.suite")
+        case PrincipalEnroll(kind="device") if not any(action.encryption_key.public[:-32]):
+            raise InvalidMessage(STRICTER, f"{field}.encryption_key.public")
 
 
 def _counted(payload: bytes) -> bytes:

@@ -2,11 +2,9 @@
 
 from typing import Any
 
-import pytest
 from playwright.sync_api import Page
 
 from chain.document import to_document
-from chain.keys import Suite
 from client.crypto.content import padded_size
 from client.crypto.note import open_note
 from client.crypto.sealing import new_private_key, open_sealed, seal
@@ -26,9 +24,8 @@ def run(page: Page, body: str, given: Any) -> Any:
     )
 
 
-@pytest.mark.parametrize("suite", Suite)
-def test_same_seed_gives_the_same_key_in_both_languages(devices: Devices, suite: Suite) -> None:
-    key = new_private_key(suite, random_bytes)
+def test_same_seed_gives_the_same_key_in_both_languages(devices: Devices) -> None:
+    key = new_private_key(random_bytes)
     public, opened, sealed = run(
         devices.open(None),
         """const key = {suite: given[0], secret: lib.fromHex(given[1])}, info = lib.utf8("info");

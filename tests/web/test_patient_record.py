@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, Route, expect
 
-from chain.keys import Suite
 from client.crypto.category import CategoryName, new_category_key
 from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
 from client.crypto.sealing import new_private_key
@@ -161,7 +160,7 @@ def test_a_record_that_the_node_has_changed_is_not_shown(
 
 def test_an_earlier_key_of_the_wallet_opens_records(patient: Patient, devices: Devices) -> None:
     wallet = patient.consortium.wallet(patient.name)
-    keys = (new_private_key(Suite.ML_KEM_768_X25519, random_bytes), *wallet.encryption_keys)
+    keys = (new_private_key(random_bytes), *wallet.encryption_keys)
     page = devices.new()
     page.goto(link(devices.proxy().url, replace(wallet, encryption_keys=keys), "patient/record"))
     shows(page, "(INR): 2.4")

@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from chain.keys import EncryptionKey
 from cli.options import end_timestamp, timestamp
 from cli.records import bundle_submission
 from client.builder import TransactionBuilder
@@ -26,6 +25,7 @@ from testnet.state import load_testnet, save_testnet
 from tests.cli.member_commands import SAMPLES, PatientCommands
 from tests.cli.terminal import descriptor
 from tests.gateway.unusual_blocks import set_encryption_key
+from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 CANARY = "CANARY she asked about her mother"
@@ -149,7 +149,7 @@ def test_default_test_network_is_not_assumed_for_another_node(
 
 
 def test_warns_when_a_recipient_cannot_decrypt_a_note(cli: PatientCommands) -> None:
-    unusable = EncryptionKey(1, bytes(32))
+    unusable = hybrid_key(bytes(32))
     set_encryption_key(cli.command_node, bytes.fromhex(cli.pseudonym), unusable)
     note = cli.file("note", CANARY)
     asked = cli.terminal.run(
@@ -188,7 +188,7 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
     cli: PatientCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cli.permit("--days", "30")
-    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
+    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy")
     with cli.cosigning("aunt") as aunt:
         cli.ok(
             "proxy", "appoint", *aunt, "--permission", "read", "--days", "30", "--as", cli.patient
@@ -605,7 +605,7 @@ def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> 
 
 
 def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
-    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy", "--suite", "1")
+    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy")
     about = ("--patient", cli.pseudonym, "--as", "aunt")
     assert cli.run("record", "list", *about, "--json").code != 0, "the proxy is not enrolled yet"
     with cli.cosigning("aunt") as aunt:

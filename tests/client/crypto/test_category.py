@@ -4,7 +4,6 @@ import msgspec
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import Suite
 from client.crypto.category import (
     SEALS,
     CategoryKey,
@@ -30,9 +29,9 @@ def key(rng: Random) -> CategoryKey:
 @pytest.fixture
 def rings(rng: Random) -> dict[bytes, PrivateKey]:
     return {
-        PATIENT: new_private_key(Suite.X25519, rng),
-        HOSPITAL: new_private_key(Suite.ML_KEM_768_X25519, rng),
-        STRANGER: new_private_key(Suite.ML_KEM_768_X25519, rng),
+        PATIENT: new_private_key(rng),
+        HOSPITAL: new_private_key(rng),
+        STRANGER: new_private_key(rng),
     }
 
 
@@ -42,7 +41,7 @@ def seals(key: CategoryKey, rings: dict[bytes, PrivateKey]) -> bytes:
     return seal_category_key(key, "net", recipients).raw
 
 
-def test_each_recipient_decrypts_with_its_own_suite(
+def test_each_recipient_decrypts_with_its_own_key(
     key: CategoryKey, rings: dict[bytes, PrivateKey], seals: bytes
 ) -> None:
     for each in (PATIENT, HOSPITAL):

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey, Suite
+from chain.keys import EncryptionKey
 from client.builder import Network, TransactionBuilder
 from client.crypto.category import (
     CategoryKey,
@@ -19,13 +19,14 @@ from client.crypto.note import open_note, seal_note
 from client.crypto.product_key import open_product_key, seal_product_key
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import new_wallet
+from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 UNUSABLE = {
-    "zeros": EncryptionKey(1, bytes(32)),
-    "short": EncryptionKey(1, bytes(31)),
+    "zeros": hybrid_key(bytes(32)),
+    "short": hybrid_key(bytes(31)),
     "no such suite": EncryptionKey(9, bytes(32)),
-    "zeros, post-quantum": EncryptionKey(2, bytes(1_216)),
+    "X25519 alone": EncryptionKey(1, b"e" * 32),
     "no ML-KEM key": EncryptionKey(2, b"\xff" * 1_216),
 }
 GOOD, BAD, PATIENT = b"a" * 16, b"b" * 16, b"p" * 16
@@ -57,7 +58,7 @@ SEALING: dict[str, tuple[Seal, Callable[..., object], object]] = {
 @pytest.mark.parametrize("what", SEALING)
 def test_unusable_key_skips_only_its_owner(what: str, fault: str) -> None:
     seal, opened, content = SEALING[what]
-    key = new_private_key(Suite.X25519, random_bytes)
+    key = new_private_key(random_bytes)
     sealed = seal([Recipient(BAD, UNUSABLE[fault]), Recipient(GOOD, key.public)])
     assert sealed.left_out == (BAD,)
     assert opened(sealed.raw, [(GOOD, key)]) == content

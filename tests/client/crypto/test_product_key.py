@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from chain.keys import Suite
 from client.crypto.category import Recipient
 from client.crypto.product_key import KEY_BYTES, open_product_key, seal_product_key, sealed_to
 from client.crypto.sealing import new_private_key
@@ -18,9 +17,7 @@ from ledger.schema.goods import ProductEntry
 CHAIN = "net"
 GTIN = "09521141012345"
 MANUFACTURER, PHARMACY = organization_owner("manufacturer"), organization_owner("pharmacy")
-KEYS = {
-    each: new_private_key(Suite.X25519, Random(each).randbytes) for each in (MANUFACTURER, PHARMACY)
-}
+KEYS = {each: new_private_key(Random(each).randbytes) for each in (MANUFACTURER, PHARMACY)}
 SECRET = b"k" * KEY_BYTES
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey, Suite
+from chain.keys import EncryptionKey
 from client.crypto.sealing import (
     PRIVATE_BYTES,
     PrivateKey,
@@ -13,21 +13,21 @@ from client.crypto.sealing import (
     seal,
 )
 from client.errors import Tampered
+from tests.support.encryption import hybrid_key
 
 SECRET = b"CANARY-secret-CANARY-secret-1234"
-SUITES = list(Suite)
 
 
-@pytest.fixture(params=SUITES, ids=lambda suite: suite.name)
-def key(request: pytest.FixtureRequest, rng: Random) -> PrivateKey:
-    return new_private_key(request.param, rng)
+@pytest.fixture
+def key(rng: Random) -> PrivateKey:
+    return new_private_key(rng)
 
 
 def test_round_trip(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
     assert open_sealed(sealed, key, b"place") == SECRET
-    assert len(sealed) == {1: 80, 2: 1_168}[key.suite]
-    assert len(key.public.public) == {1: 32, 2: 1_216}[key.suite]
+    assert len(sealed) == 1_168
+    assert len(key.public.public) == 1_216
     assert seal(SECRET, key.public, b"place") != sealed
 
 
@@ -39,7 +39,7 @@ def test_public_key_is_derived_only_once(key: PrivateKey) -> None:
 
 @pytest.mark.guarantee("P17")
 def test_wrong_key_fails(key: PrivateKey, rng: Random) -> None:
-    other = new_private_key(Suite(key.suite), rng)
+    other = new_private_key(rng)
     with pytest.raises(Tampered):
         open_sealed(seal(SECRET, other.public, b"place"), key, b"place")
 
@@ -51,7 +51,7 @@ def test_wrong_context_fails(key: PrivateKey) -> None:
 
 def test_detects_flipped_bytes(key: PrivateKey) -> None:
     sealed = seal(SECRET, key.public, b"place")
-    for index in range(0, len(sealed), 1 if key.suite == 1 else 13):
+    for index in range(0, len(sealed), 13):
         corrupted = bytearray(sealed)
         corrupted[index] ^= 1
         with pytest.raises(Tampered):
@@ -69,9 +69,9 @@ def test_detects_truncation(key: PrivateKey) -> None:
     ("public", "code"),
     [
         (EncryptionKey(3, bytes(32)), "key.unknown_suite"),
-        (EncryptionKey(1, bytes(31)), "key.wrong_length"),
+        (hybrid_key(bytes(31)), "key.wrong_length"),
         (EncryptionKey(2, bytes(32)), "key.wrong_length"),
-        (EncryptionKey(1, bytes(32)), "key.invalid_point"),
+        (EncryptionKey(1, b"e" * 32), "key.unknown_suite"),
         (EncryptionKey(2, b"\xff" * 1_216), "key.invalid_point"),
         (EncryptionKey(2, bytes(1_216)), "key.invalid_point"),
     ],
@@ -83,7 +83,7 @@ def test_rejects_invalid_public_keys(public: EncryptionKey, code: str) -> None:
 
 
 def test_rejects_invalid_private_keys() -> None:
-    for key in (PrivateKey(9, bytes(32)), PrivateKey(2, bytes(96)), PrivateKey(1, bytes(96))):
+    for key in (PrivateKey(9, bytes(32)), PrivateKey(2, bytes(96)), PrivateKey(1, bytes(32))):
         with pytest.raises(InvalidMessage):
             _ = key.public
 

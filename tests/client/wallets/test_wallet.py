@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.errors import WalletError
@@ -38,7 +38,7 @@ KEY = CategoryKey(NAME, b"CANARY".ljust(32, b"."))
 
 @pytest.fixture
 def wallet(rng: Random) -> Wallet:
-    organization_key = new_private_key(Suite.ML_KEM_768_X25519, rng)
+    organization_key = new_private_key(rng)
     fresh = new_wallet("service", "hospital-a", rng, organization_keys=(organization_key,))
     seeded = msgspec.structs.replace(fresh, signing_seed=b"CANARY".ljust(32, b"!"))
     return seeded.with_category_key(KEY)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from chain.keys import Suite
 from client.builder import Provision
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import TOKEN_PATH
@@ -109,7 +108,7 @@ class App:
 
 async def enroll_app(harness: Harness, hospital: Hospital, path: Path) -> App:
     """Enrolls an app and adds it to `apps.toml`. `path` is the harness's folder."""
-    wallet = new_wallet("app", hospital.member, harness.hospitals.random, suite=Suite.X25519)
+    wallet = new_wallet("app", hospital.member, harness.hospitals.random)
     builder = harness.builder(hospital.staff["administrator"])
     builder.enroll(card(wallet))
     await harness.finish(builder)

@@ -13,7 +13,7 @@ from msgspec.structs import replace as changed
 
 from chain.card import sign_card
 from chain.genesis import Member, NodeEntry
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import Provision
 from client.crypto.category import CategoryName, open_category_key
@@ -83,7 +83,7 @@ async def rekeyed(harness: Harness, member: str) -> Wallet:
     """Replaces a member's key, and returns a service wallet that has only the new one."""
     staff, new = (
         harness.hospitals.staff[member],
-        new_private_key(Suite.X25519, harness.hospitals.random),
+        new_private_key(harness.hospitals.random),
     )
     await harness.submit(staff["administrator"], OrganizationRekey(new.public, 0))
     return changed(staff["service"], organization_keys=(new,))

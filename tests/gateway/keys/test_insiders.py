@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.keys import Suite
 from client.crypto.category import CategoryKey
 from client.crypto.sealing import new_private_key
 from client.errors import NotARecipient
@@ -26,7 +25,7 @@ TEXT = b'{"resourceType":"Condition"}'
 
 async def enrolled(harness: Harness, kind: Any) -> Wallet:
     """Returns the wallet of a new principal of hospital A."""
-    wallet = new_wallet(kind, "hospital-a", harness.hospitals.random, suite=Suite.X25519)
+    wallet = new_wallet(kind, "hospital-a", harness.hospitals.random)
     keys = card(wallet)
     action = PrincipalEnroll(keys.id, kind, keys.signing_key, keys.encryption_key)
     assert (await harness.submit(harness.hospitals.staff["hospital-a"]["administrator"], action)).ok
@@ -82,7 +81,7 @@ async def test_gateway_seals_nothing_to_an_organization_key_that_it_lacks(harnes
     await harness.register()
     writer, chain = Consumers(harness, harness.a).writer, harness.a.chain
     await writer.key_for(chain.owner)
-    planted = new_private_key(Suite.X25519, harness.hospitals.random).public
+    planted = new_private_key(harness.hospitals.random).public
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, OrganizationRekey(planted, 0))).ok
     height = harness.height()

@@ -9,7 +9,6 @@ from typing import Final, TypeAlias
 from msgspec.structs import replace
 
 from chain.card import sign_card
-from chain.keys import EncryptionKey
 from chain.readiness import SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from ledger import queries
@@ -163,6 +162,7 @@ from tests.ledger.supply.quality_harness import (
     verification_request,
     verification_response,
 )
+from tests.support.encryption import hybrid_key
 
 VALIDATORS: Final = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 NURSE, OFFICER = "hospital-a-nurse", "hospital-a-auditor"
@@ -225,7 +225,7 @@ def enroll(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def rekey(_: EdgeCaseHarness, __: str) -> Scenario:
-    yield example("hospital-a-admin", OrganizationRekey(EncryptionKey(1, b"f" * 32), 5_000))
+    yield example("hospital-a-admin", OrganizationRekey(hybrid_key(b"f" * 32), 5_000))
 
 
 def enrolled_service(run: str) -> tuple[str, Step]:
@@ -688,7 +688,7 @@ def propose_restore(harness: EdgeCaseHarness, run: str) -> Scenario:
         replace(each, id=restored_principal(harness.genesis_hash, each.signing_key))
         for each in card.principals
     )
-    new_key = EncryptionKey(1, b"r" * 32)
+    new_key = hybrid_key(b"r" * 32)
     card = replace(card, id=SUSPENDED, encryption_key=new_key, principals=staff, signatures=TO_SIGN)
     # Hospital A opens the other proposals, and each member can open only so many.
     yield example("hospital-b-admin", restoration(f"restore {run}", SUSPENDED, card))

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from chain.keys import ED25519, EncryptionKey
 from chain.types import PUBLIC_KEY_BYTES, SIGNATURE_BYTES
 from tests.ledger.harness import digest
+from tests.support.encryption import hybrid_key
 
 Steps = tuple[str | int, ...]
 """The field names and indices that lead from an action to a nested value."""
@@ -40,12 +41,12 @@ TEXTS: Final = (
 ORDER_8: Final = 325606250916557431795983626356110631294008115727848805560023387167927233504
 KEYS: Final = (
     EncryptionKey(0, bytes(32)),
-    EncryptionKey(1, b""),
-    EncryptionKey(1, bytes(32)),
-    EncryptionKey(1, ORDER_8.to_bytes(32, "little")),
-    EncryptionKey(1, b"\xff" * 32),
+    EncryptionKey(1, b"e" * 32),
+    EncryptionKey(2, b""),
+    hybrid_key(bytes(32)),
+    hybrid_key(ORDER_8.to_bytes(32, "little")),
+    hybrid_key(b"\xff" * 32),
     EncryptionKey(2, bytes(32)),
-    EncryptionKey(2, bytes(1_216)),
     EncryptionKey(2, b"\xff" * 1_184 + b"e" * 32),
     EncryptionKey(2, bytes(1_184) + b"e" * 32),
 )

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import may_know_of
@@ -82,9 +81,10 @@ from tests.ledger.supply.quality_harness import (
     verification_request,
     verification_response,
 )
+from tests.support.encryption import hybrid_key
 
 STAYING = ("admin-b", "admin-r", "admin-w")
-OTHER_KEY = EncryptionKey(1, b"n" * 32)
+OTHER_KEY = hybrid_key(b"n" * 32)
 
 
 @pytest.fixture

@@ -23,6 +23,7 @@ from tests.ledger.governance_harness import (
     vote,
 )
 from tests.ledger.harness import ENCRYPTION, Harness, digest, person
+from tests.support.encryption import hybrid_key
 
 A, B, STAYING = "hospital-a", "hospital-b", ("admin-b", "admin-r", "admin-w")
 SEALED = digest("keys")
@@ -35,7 +36,7 @@ def observer(harness: Harness) -> None:
 
 
 def numbered(number: int) -> EncryptionKey:
-    return ENCRYPTION if number == 1 else EncryptionKey(1, f"key {number}".encode().ljust(32))
+    return ENCRYPTION if number == 1 else hybrid_key(f"key {number}".encode().ljust(32))
 
 
 def rekey(harness: Harness, *numbers: int) -> None:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
+from chain.keys import ED25519
 from chain.readiness import SignedReadiness
 from chain.validators import VALIDATORS_MAX, Validator, ValidatorSet, quorum
 from ledger import queries
@@ -193,7 +194,7 @@ def test_suspended_member_cannot_announce(harness: Harness) -> None:
 @pytest.mark.parametrize("public", [bytes(32), b"\x01" + bytes(31), b"\xff" * 32])
 def test_rejects_weak_consensus_keys(harness: Harness, public: bytes) -> None:
     wrong = announcing(
-        replace(node_of("regulator"), consensus_key=public), ready(harness, "regulator")
+        replace(node_of("regulator"), consensus_key=ED25519 + public), ready(harness, "regulator")
     )
     with pytest.raises(InvalidMessage) as refused:
         harness.prepared("admin-r", wrong)

@@ -24,6 +24,7 @@ from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import recall
+from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 LOWEST = Parameters(**{name: each.lowest for name, each in PARAMETER_RANGES.items()})
@@ -70,7 +71,7 @@ def test_largest_key_rotation_and_note_fit_the_lowest_attachment_limits() -> Non
 def test_keys_are_replaced_with_the_default_overlap_under_the_lowest_limits() -> None:
     harness = Harness(LOWEST)
     rotation = KeyRotate(person("doctor-a"), key("new").public, None, HOUR_MS)
-    rekeying = OrganizationRekey(replace(ENCRYPTION, public=b"f" * 32), HOUR_MS)
+    rekeying = OrganizationRekey(hybrid_key(b"f" * 32), HOUR_MS)
     assert harness.submit("admin-a", rotation, rekeying) == OK
 
 

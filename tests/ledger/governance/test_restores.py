@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from chain.card import Card
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.governance import queries as governance_queries
 from ledger.governance import rates
@@ -55,11 +54,12 @@ from tests.ledger.harness import (
     recovery,
     registration,
 )
+from tests.support.encryption import hybrid_key
 
 A, OTHERS = "hospital-a", ("admin-b", "admin-r", "admin-w")
 ADMIN, SERVICE = f"restored {A} admin", f"restored {A} service"
 CARD = restore_card(A, "hospital")
-THIEFS_KEY = EncryptionKey(1, b"t" * 32)
+THIEFS_KEY = hybrid_key(b"t" * 32)
 
 
 def suspend(harness: Harness) -> None:

@@ -4,7 +4,6 @@ import pytest
 
 from chain.block import OK
 from chain.errors import InvalidMessage
-from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX
 from ledger.queries import sender_keys
@@ -21,6 +20,7 @@ from ledger.schema.identity import (
 from ledger.state import decoded
 from tests.ledger.consent_harness import request
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
+from tests.support.encryption import hybrid_key
 
 FOR_EVER = 2**47
 DELEGATION = LeaseDelegate(person("gateway-a"), ("administrator", "clinician"))
@@ -102,7 +102,7 @@ def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -
         KeyRotate(person("admin-a"), kept, None, 0),
         PrincipalEnroll(person("a service"), "service", kept, ENCRYPTION),
         KeyRotate(person("doctor-a"), kept, None, 0),
-        OrganizationRekey(EncryptionKey(1, b"k" * 32), 0),
+        OrganizationRekey(hybrid_key(b"k" * 32), 0),
         DELEGATION,
     ):
         assert harness.submit("ada", action).code == "lease.needs_wallet"

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from chain.genesis import TESTNET_PARAMETERS, Parameters
-from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import Actor, Target, decide
@@ -41,8 +40,9 @@ from tests.ledger.harness import (
     recovery,
     registration,
 )
+from tests.support.encryption import hybrid_key
 
-NEXT = EncryptionKey(1, b"n" * 32)
+NEXT = hybrid_key(b"n" * 32)
 FIRST, LOST = first_keys("anna"), recovery("anna", "phone")
 COMPLETE, SIGNS = IdentityComplete(LOST.change), [("anna", key("anna"))]
 WITHDRAW = IdentityCancel(FIRST.change)

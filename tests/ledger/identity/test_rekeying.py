@@ -24,8 +24,9 @@ from tests.ledger.harness import (
     record_of,
 )
 from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.support.encryption import hybrid_key
 
-NEW, NEWER = EncryptionKey(1, b"f" * 32), EncryptionKey(1, b"g" * 32)
+NEW, NEWER = hybrid_key(b"f" * 32), hybrid_key(b"g" * 32)
 ENDED = Result("category.epoch_not_current", "actions[0].epoch")
 
 
@@ -85,7 +86,7 @@ def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> No
     harness.pass_time(INTERVAL_MS_MIN - 2 * BLOCK_MS)
     assert code("admin-b", NEWER) == "organization.rekey_too_soon"
     assert code("admin-b", NEWER) == "ok"
-    assert code("admin-b", EncryptionKey(1, b"3" * 32)) == "organization.rekey_too_soon"
+    assert code("admin-b", hybrid_key(b"3" * 32)) == "organization.rekey_too_soon"
     harness.pass_time(INTERVAL_MS_MIN)
     assert code("admin-b", NEW) == "key.in_use", "an earlier key may have been stolen"
 
@@ -95,6 +96,6 @@ def test_another_administrator_can_replace_the_key_once_within_the_hour(harness:
     assert harness.submit("admin-b", second) == OK
     assert harness.submit("admin-b", OrganizationRekey(NEW, 0)) == OK
     assert harness.submit("second", OrganizationRekey(NEWER, 0)) == OK
-    third = OrganizationRekey(EncryptionKey(1, b"3" * 32), 0)
+    third = OrganizationRekey(hybrid_key(b"3" * 32), 0)
     for sender in ("admin-b", "second"):
         assert harness.submit(sender, third).code == "organization.rekey_too_soon"

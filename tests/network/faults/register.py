@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from chain.keys import EncryptionKey, Suite
 from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
@@ -16,6 +15,7 @@ from client.wire import from_base64url
 from ledger.schema.identity import PRINCIPAL
 from tests.network.faults.history import History, OnChain, Read, Write
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
+from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 from tests.support.waiting import async_until
 
@@ -35,12 +35,12 @@ class Register:
 
     def write(self) -> tuple[bytes, BuiltTransaction]:
         """Returns a unique value and the transaction that writes it."""
-        value = random_bytes(32)
+        key = hybrid_key(random_bytes(32))
         builder = TransactionBuilder(
             self.network.network, self.network.wallet(ADMINISTRATOR), random_bytes
         )
-        builder.rotate_keys(self.clinician, None, EncryptionKey(Suite.X25519, value), 0)
-        return value, builder.sign(in_half_an_hour_ms())
+        builder.rotate_keys(self.clinician, None, key, 0)
+        return key.public, builder.sign(in_half_an_hour_ms())
 
     async def keep_writing(self, node: str) -> None:
         """Writes through `node` until canceled."""
@@ -118,7 +118,7 @@ class Register:
 @asynccontextmanager
 async def register(network: Testnet) -> AsyncIterator[Register]:
     """Creates a register and runs a writer and a reader at every node."""
-    clinician = new_wallet("clinician", "hospital-a", random_bytes, suite=Suite.X25519)
+    clinician = new_wallet("clinician", "hospital-a", random_bytes)
     builder = TransactionBuilder(network.network, network.wallet(ADMINISTRATOR), random_bytes)
     builder.enroll(card(clinician))
     async with network.api("hospital-a", ADMINISTRATOR) as api:

@@ -8,7 +8,6 @@ from typing import TypeVar
 import pytest
 
 from chain.codec import Codec
-from chain.keys import Suite
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, reference_of
@@ -35,7 +34,7 @@ class Case:
 
     def __init__(self, network: Testnet) -> None:
         self.network = network
-        self.patient = new_wallet("patient", None, random_bytes, suite=Suite.X25519)
+        self.patient = new_wallet("patient", None, random_bytes)
         self.attachments: list[bytes] = []
         self.general = CategoryName(self.patient.principal, bytes(16), bytes(16), 0)
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from chain.keys import EncryptionKey
 from client.builder import Provision
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, Gateways
 from tests.network.harness import running
 from tests.support import zygote
+from tests.support.encryption import hybrid_key
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -45,7 +45,7 @@ async def test_an_unusable_key_on_the_chain_stops_no_node(gateways: Gateways) ->
 
     affected, unaffected = [await registered(number) for number in ("affected", "unaffected")]
     builder = gateways.builder(gateways.patient(affected))
-    builder.rotate_keys(affected, None, EncryptionKey(1, bytes(32)), 0)
+    builder.rotate_keys(affected, None, hybrid_key(bytes(32)), 0)
     await gateways.commit(A, builder)
     for each in (affected, unaffected):
         await gateways.revoke(each, await gateways.grant(each, Provision()))

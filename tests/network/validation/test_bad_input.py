@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from chain.keys import SigningKey, Suite
+from chain.keys import SigningKey
 from chain.transaction import SIGNED, AttachmentRef, SignedTransaction, Transaction
 from chain.transaction import sign_transaction as sign
 from client.api import Client
@@ -95,7 +95,7 @@ def submission(raw: bytes, *attachments: bytes) -> bytes:
 
 def sender_cases(forge: Forger) -> list[Case]:
     honest = SIGNED.decode(forge.network.new_transaction().raw)
-    stranger = new_wallet("clinician", AT, random_bytes, suite=Suite.X25519)
+    stranger = new_wallet("clinician", AT, random_bytes)
     other_chain = forge.bare(genesis_hash=sha256(b"another chain").digest())
     return [
         Case(

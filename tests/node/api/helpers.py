@@ -9,7 +9,6 @@ from typing import Any
 
 import aiohttp
 
-from chain.keys import Suite
 from client.builder import Provision, TransactionBuilder
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import organization_owner
@@ -37,7 +36,7 @@ async def granted(node: Node, grantee: bytes, provision: Provision) -> bytes:
 async def enrolled_at_b(node: Node) -> bytes:
     """Enrolls a clinician of hospital B and returns their ID."""
     rng = node.solo.consortium.random
-    clinician = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
+    clinician = new_wallet("clinician", "hospital-b", rng)
     builder = node.transactions.builder(node.cast.other_administrator)
     builder.enroll(card(clinician))
     assert (await node.solo.committed_now(node.transactions.finish(builder))).ok

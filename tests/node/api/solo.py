@@ -18,7 +18,7 @@ from chain.block import Result
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
-from chain.keys import Domain, SigningKey, Suite
+from chain.keys import Domain, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, TransactionBuilder
@@ -107,7 +107,7 @@ class Consortium:
         self.random = rng.randbytes
 
         def wallet(kind: Any, member: str | None) -> Wallet:
-            return new_wallet(kind, member, self.random, suite=Suite.X25519)
+            return new_wallet(kind, member, self.random)
 
         self.cast = Cast(
             wallet("administrator", ME),
@@ -400,7 +400,7 @@ class TransactionFactory:
         return self.finish(builder)
 
     def newcomer(self) -> Wallet:
-        return new_wallet("clinician", ME, self.consortium.random, suite=Suite.X25519)
+        return new_wallet("clinician", ME, self.consortium.random)
 
     def open_category(self) -> tuple[BuiltTransaction, CategoryKey]:
         builder = self.builder(self.consortium.cast.service)

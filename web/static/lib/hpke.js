@@ -21,11 +21,10 @@ import { Problem } from "./problems.js";
 /** @typedef {{id: string, key: EncryptionKey | null}} Recipient A patient may have no key yet. */
 /** @typedef {[recipient: Bytes, suite: number, sealed: Bytes]} Seal */
 
-const X25519_ALONE = 1;
+const SUITE = 2;
 const POINT_BYTES = 32;
 const ML_KEM_CIPHERTEXT_BYTES = 1088;
 const X_WING_LABEL = fromHex("5c2e2f2f5e5c");
-const DHKEM_ID = [0x00, 0x20];
 const X_WING_ID = [0x64, 0x7a];
 const HKDF_SHA256_AES_256_GCM = [0, 1, 0, 2];
 const EMPTY = new Uint8Array();
@@ -35,7 +34,7 @@ const NO_SALT = new Uint8Array(32);
 /** @param {PrivateKey} key @returns {Promise<EncryptionKey>} */
 export async function encryptionKey(key) {
   const { mlKem, scalar } = expanded(key);
-  const raw = concat(mlKem?.publicKey ?? [], await publicKey("X25519", scalar));
+  const raw = concat(mlKem.publicKey, await publicKey("X25519", scalar));
   return { suite: key.suite, public: base64url(raw) };
 }
 
@@ -44,19 +43,19 @@ export async function encryptionKey(key) {
  * @param {Bytes} plain @param {EncryptionKey} to @param {Bytes} info
  */
 export async function seal(plain, to, info) {
+  checkSuite(to.suite);
   const raw = fromBase64url(to.public);
   const theirs = raw.subarray(-POINT_BYTES);
-  const mlKem =
-    to.suite === X25519_ALONE ? null : ml_kem768.encapsulate(raw.subarray(0, -POINT_BYTES));
+  const mlKem = ml_kem768.encapsulate(raw.subarray(0, -POINT_BYTES));
   const scalar = random(POINT_BYTES);
   const point = await publicKey("X25519", scalar);
   const [key, nonce] = await schedule(
-    mlKem?.sharedSecret,
+    mlKem.sharedSecret,
     await x25519(scalar, theirs),
     concat(point, theirs),
     info,
   );
-  return concat(mlKem?.cipherText ?? [], point, await aesGcm("encrypt", key, nonce, plain));
+  return concat(mlKem.cipherText, point, await aesGcm("encrypt", key, nonce, plain));
 }
 
 /**
@@ -65,10 +64,10 @@ export async function seal(plain, to, info) {
  */
 export async function open(sealed, ours, info) {
   const { mlKem, scalar } = expanded(ours);
-  const start = mlKem ? ML_KEM_CIPHERTEXT_BYTES : 0;
+  const start = ML_KEM_CIPHERTEXT_BYTES;
   const point = sealed.subarray(start, start + POINT_BYTES);
   const [key, nonce] = await schedule(
-    mlKem && ml_kem768.decapsulate(sealed.subarray(0, start), mlKem.secretKey),
+    ml_kem768.decapsulate(sealed.subarray(0, start), mlKem.secretKey),
     await x25519(scalar, point),
     concat(point, await publicKey("X25519", scalar)),
     info,
@@ -112,32 +111,27 @@ export async function openOurs(seals, keyring, info) {
   throw problem;
 }
 
+/** @param {number} suite */
+function checkSuite(suite) {
+  if (suite !== SUITE) throw new Problem("key.unknown_suite");
+}
+
 /** @param {PrivateKey} key */
 function expanded({ suite, secret }) {
-  if (suite === X25519_ALONE) return { scalar: secret };
+  checkSuite(suite);
   const parts = shake256(secret, { dkLen: 96 });
   return { mlKem: ml_kem768.keygen(parts.subarray(0, 64)), scalar: parts.subarray(64) };
 }
 
 /**
- * Derives the key and nonce for a single message (RFC 9180 §4.1 and §5.1).
- * @param {Uint8Array | undefined} mlKemSecret @param {Bytes} curveSecret
+ * Derives the key and nonce for a single message (RFC 9180 §5.1).
+ * @param {Uint8Array} mlKemSecret @param {Bytes} curveSecret
  * @param {Bytes} points The sender's, then the recipient's.
  * @param {Bytes} info
  */
 async function schedule(mlKemSecret, curveSecret, points, info) {
-  const kem = labeled(concat(utf8("KEM"), DHKEM_ID));
-  const shared = mlKemSecret
-    ? concat(sha3_256(concat(mlKemSecret, curveSecret, points, X_WING_LABEL)))
-    : await kem.expand(
-        await kem.extract(NO_SALT, "eae_prk", curveSecret),
-        "shared_secret",
-        points,
-        32,
-      );
-  const { extract, expand } = labeled(
-    concat(utf8("HPKE"), mlKemSecret ? X_WING_ID : DHKEM_ID, HKDF_SHA256_AES_256_GCM),
-  );
+  const shared = concat(sha3_256(concat(mlKemSecret, curveSecret, points, X_WING_LABEL)));
+  const { extract, expand } = labeled(concat(utf8("HPKE"), X_WING_ID, HKDF_SHA256_AES_256_GCM));
   const context = concat(
     [0],
     await extract(NO_SALT, "psk_id_hash", EMPTY),

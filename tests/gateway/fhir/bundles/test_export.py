@@ -10,7 +10,6 @@ from typing import Any
 import aiohttp
 import pytest
 
-from chain.keys import Suite
 from client.builder import Provision
 from client.fhir_json import parse
 from client.wallets.wallet import card, new_wallet
@@ -256,7 +255,7 @@ async def test_a_denial_under_a_merged_id_holds_until_it_is_revoked(harness: Har
 
 
 async def enroll_at_b(harness: Harness, name: str) -> None:
-    wallet = new_wallet("service", "hospital-b", harness.hospitals.random, suite=Suite.X25519)
+    wallet = new_wallet("service", "hospital-b", harness.hospitals.random)
     harness.b.staff = {**harness.b.staff, name: wallet}
     builder = harness.builder(harness.b.staff["administrator"])
     builder.enroll(card(wallet))

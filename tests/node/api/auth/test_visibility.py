@@ -9,7 +9,6 @@ from typing import Any, get_args
 
 import pytest
 
-from chain.keys import Suite
 from client.builder import Provision, ProxyScope
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
@@ -58,7 +57,7 @@ def test_every_route_is_classified_as_about_patients_or_not() -> None:
 
 async def enrolled(node: Node, administrator: Wallet, kind: Any = "clinician") -> Wallet:
     rng = node.solo.consortium.random
-    wallet = new_wallet(kind, administrator.organization, rng, suite=Suite.X25519)
+    wallet = new_wallet(kind, administrator.organization, rng)
     builder = node.transactions.builder(administrator)
     builder.enroll(card(wallet))
     await committed(node, builder)

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from chain.document import from_document, to_document
-from chain.keys import EncryptionKey
 from chain.transaction import Approval
 from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
 from client.wallets.wallet import Wallet, card
@@ -15,6 +14,7 @@ from node.api.server.calls import Cosignings
 from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.helpers import committed
+from tests.support.encryption import hybrid_key
 
 
 async def invite(node: Node, sender: Wallet, purpose: Any = "patient.activate") -> Reply:
@@ -78,7 +78,7 @@ async def test_steps_cannot_be_replaced_or_taken_by_others(node: Node, opened: C
     forged = Cosignature(bystander.signing_key.sign_raw(signed_bytes(opened, draft)))
     assert await post(node, opened, "draft", draft, desk) == "cosigning.other_action"
     assert await post(node, opened, "signature", forged) == "cosigning.wrong_signature"
-    unusable = replace(card(phone), encryption_key=EncryptionKey(1, bytes(32)))
+    unusable = replace(card(phone), encryption_key=hybrid_key(bytes(32)))
     assert (await post(node, opened, "card", unusable)).startswith("key.")
     assert await post(node, opened, "card", card(phone)) == "ok"
     assert await post(node, opened, "card", card(bystander)) == "cosigning.taken"

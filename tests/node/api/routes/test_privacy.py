@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from chain.keys import Suite
 from client.builder import AccessClaim, TransactionBuilder
 from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
@@ -87,7 +86,7 @@ async def test_emergencies_are_listed_for_the_organization_that_opened_them(node
 async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
     await with_a_record(node)
     rng = node.solo.consortium.random
-    stranger = new_wallet("clinician", "hospital-b", rng, suite=Suite.X25519)
+    stranger = new_wallet("clinician", "hospital-b", rng)
     builder = node.transactions.builder(node.cast.other_administrator)
     builder.enroll(card(stranger))
     await committed(node, builder)

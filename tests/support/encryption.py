@@ -1,0 +1,8 @@
+"""Public encryption keys for tests that never decrypt."""
+
+from chain.keys import ENCRYPTION_SUITE, EncryptionKey
+
+
+def hybrid_key(x25519: bytes) -> EncryptionKey:
+    """Returns a key that is valid if `x25519` is. Its ML-KEM part is all zeros."""
+    return EncryptionKey(ENCRYPTION_SUITE, bytes(1_184) + x25519)
