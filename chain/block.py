@@ -77,10 +77,10 @@ def result_tree(results: Sequence[Result]) -> MerkleTree:
 
 
 @lru_cache(maxsize=1)
-def transaction_root(leaves: tuple[bytes, ...]) -> bytes:
-    """Returns the Merkle root of a block's transactions, given one leaf for each. The latest root
-    is cached, because a node needs it to check a proposed block and again to rebuild its header."""
-    return MerkleTree(leaves).root
+def transaction_root(transactions: tuple[bytes, ...]) -> bytes:
+    """Returns the Merkle root of a block's encoded transactions. The latest root is cached, because
+    a node needs it to check a proposed block and again to rebuild its header."""
+    return MerkleTree(transactions).root
 
 
 def result_root(results: Sequence[Result]) -> bytes:

@@ -15,7 +15,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint, Lineage, check_certified
 from chain.merkle import verify_path
-from chain.transaction import SIGNED, TRANSACTION_BYTES_MAX, merkle_leaf
+from chain.transaction import SIGNED, TRANSACTION_BYTES_MAX
 from chain.types import Hash, MemberId, Unsigned
 
 Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
@@ -72,11 +72,12 @@ def verify_receipt(
     signed = SIGNED.decode(receipt.transaction)
     header = receipt.header
     validators = check_certified(header, receipt.certificate, receipt.lineage, genesis, checkpoint)
-    leaf = merkle_leaf(signed.id, signed.signature)
     sides = receipt.sides
     if len(receipt.transaction_path) != len(receipt.result_path):
         raise InvalidMessage("receipt.wrong_path", "result_path")
-    if not verify_path(leaf, sides, receipt.transaction_path, header.transaction_root):
+    if not verify_path(
+        receipt.transaction, sides, receipt.transaction_path, header.transaction_root
+    ):
         raise InvalidMessage("receipt.wrong_path", "transaction_path")
     outcome = RESULT.encode(receipt.result)
     if not verify_path(outcome, sides, receipt.result_path, header.result_root):

@@ -15,6 +15,7 @@ from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey, SigningKey
 from chain.readiness import SignedReadiness
 from chain.transaction import (
+    BODY,
     SIGNED,
     Approval,
     AttachmentRef,
@@ -167,6 +168,7 @@ class TransactionBuilder:
     _approvers: dict[bytes, SigningKey] = field(default_factory=dict)
     _approvals: list[Approval] = field(default_factory=list)
     _nonce: bytes | None = None
+    _valid_until_ms: int | None = None
     _references: dict[tuple[bytes, int], bytes] = field(default_factory=dict, repr=False)
     _left_out: dict[bytes, None] = field(default_factory=dict)
 
@@ -551,36 +553,33 @@ class TransactionBuilder:
         """Adds `principal` as a co-signer of the whole transaction, using `key`."""
         self._approvers[principal] = key
 
-    def add_approval(self, approval: Approval, nonce: bytes) -> None:
-        """Adds a co-signature that another device made. The transaction will use `nonce`, the
-        random value that the device signed together with the actions."""
+    def add_approval(self, approval: Approval, nonce: bytes, valid_until_ms: int) -> None:
+        """Adds a co-signature that another device made. The transaction will use the `nonce` and
+        the expiry, `valid_until_ms`, that the device signed together with the actions."""
         self._approvals.append(approval)
-        self._nonce = nonce
+        self._nonce, self._valid_until_ms = nonce, valid_until_ms
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
         """Signs the transaction, which expires at `valid_until_ms` (UTC). Networks limit that to an
-        hour ahead by default. Without `nonce`, uses the one given to `add_approval`, or else a
-        random one."""
+        hour ahead by default. `nonce` is random by default. The values given to `add_approval`
+        override both arguments."""
         assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
-        nonce = nonce or self._nonce or self.random(NONCE_BYTES)
-        covered = approval_payload(self.network.genesis_hash, self.sender.principal, nonce, actions)
         transaction = Transaction(
             self.sender.principal,
-            nonce,
-            valid_until_ms,
+            self._nonce or nonce or self.random(NONCE_BYTES),
+            self._valid_until_ms or valid_until_ms,
             actions,
             (
                 *(AttachmentRef(digest, len(raw)) for digest, raw in self._attachments.items()),
                 *(AttachmentRef(digest, size) for digest, size in self._uploaded.items()),
             ),
-            tuple(
-                Approval(principal, key.public, key.sign_raw(covered))
-                for principal, key in self._approvers.items()
-            )
-            + tuple(self._approvals),
         )
-        signed = sign_transaction(transaction, self.sender.signing_key, self.network.genesis_hash)
+        genesis_hash, approvals = self.network.genesis_hash, tuple(self._approvals)
+        for principal, key in self._approvers.items():
+            covered = approval_payload(genesis_hash, BODY.encode(transaction))
+            approvals += (Approval(principal, key.public, key.sign_raw(covered)),)
+        signed = sign_transaction(transaction, self.sender.signing_key, genesis_hash, approvals)
         return BuiltTransaction(signed, tuple(self._attachments.values()), tuple(self._left_out))
 
     def _new_category(self, owner: bytes, category: bytes | None = None) -> CategoryName:

@@ -107,7 +107,6 @@ class Consortium:
             now_ms + valid_ms,
             tuple(ACTION.encode(each) for each in actions),
             attachments,
-            (),
         )
         key = self._administrators[sender]
         raw = SIGNED.encode(sign_transaction(transaction, key, self.genesis.hash))

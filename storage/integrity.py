@@ -13,7 +13,7 @@ from typing import Final
 from chain.block import ZERO_HASH, Header, result_tree
 from chain.errors import InvalidMessage
 from chain.merkle import MerkleTree
-from chain.transaction import SIGNED, merkle_leaf
+from chain.transaction import SIGNED
 from storage.bucket_files import CYCLE_CHANGES, BucketFolder
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
@@ -198,11 +198,10 @@ def _check_bodies(store: LedgerStore, tip: Header) -> None:
         if header is None or block is None or certificate is None or results is None:
             raise StoreDamaged("store.block_lost", f"part of block {height} is missing")
         signed = [SIGNED.decode(raw) for raw in block.transactions]
-        leaves = [merkle_leaf(each.id, each.signature) for each in signed]
         intact = (
             block.header == header
             and certificate.block_hash == header.hash
-            and MerkleTree(leaves).root == header.transaction_root
+            and MerkleTree(block.transactions).root == header.transaction_root
             and result_tree(results).root == header.result_root
             and store.transaction_ids(height) == [each.id for each in signed]
         )

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import re
+import time
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl
@@ -16,6 +17,7 @@ from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
 from client.transport import Transport
 from client.wallets.cosigning import (
+    DRAFT_VALIDITY_MS_MAX,
     JOIN_PAGE,
     Cosignature,
     CosignedAction,
@@ -80,6 +82,12 @@ async def sign_draft(
             "the transaction to sign does not match the co-signing link; nothing was signed",
             why="the node modified the transaction",
             fix="tell the other person, and start again using a different node",
+        )
+    if draft.valid_until_ms > time.time_ns() // 1_000_000 + DRAFT_VALIDITY_MS_MAX:
+        raise VerificationFailed(
+            "the transaction to sign expires more than a day from now; nothing was signed",
+            why="a clock is wrong, or the other person wants to use your signature later",
+            fix="check the clocks of both machines, and start again",
         )
     print_progress(_describe(opened, draft.action))
     if confirm and not click.confirm("Sign this?", err=True):

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -16,6 +17,7 @@ from cli.session import Session
 from client.builder import NONCE_BYTES
 from client.errors import ApiError
 from client.wallets.cosigning import (
+    DRAFT_VALIDITY_MS,
     CosignedAction,
     CosigningApi,
     Draft,
@@ -60,13 +62,17 @@ async def submit_cosigned(
     try:
         card = await remote.wait_for(lambda each: each.card)
         _check_fingerprint(card, expected)
-        draft = Draft(os.urandom(NONCE_BYTES), action_for(card, (await remote.read()).enrolled))
+        action = action_for(card, (await remote.read()).enrolled)
+        now_ms = await session.api.signing_ms(time.time_ns() // 1_000_000)
+        draft = Draft(os.urandom(NONCE_BYTES), now_ms + DRAFT_VALIDITY_MS, action)
         await remote.post("draft", draft)
         print_progress("Waiting for the other person's signature.")
         signature = await remote.wait_for(lambda each: each.signature)
         builder = session.builder()
         builder.add(draft.action)
-        builder.add_approval(Approval(card.id, card.signing_key, signature), draft.nonce)
+        builder.add_approval(
+            Approval(card.id, card.signing_key, signature), draft.nonce, draft.valid_until_ms
+        )
         return await session.submit(builder, patient=invitation.patient, cosigner=card.id)
     except (OperatorError, click.Abort):
         with contextlib.suppress(ApiError):

@@ -16,7 +16,7 @@ from typing import Final, Literal, TypeAlias, TypeVar
 from chain.codec import Record
 from chain.document import to_document
 from chain.genesis import GenesisPrincipal
-from chain.transaction import approval_payload
+from chain.transaction import BODY, Transaction, approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
 from client.api import Client, decode
 from client.errors import ApiError
@@ -31,6 +31,11 @@ JOIN_PAGE: Final = "/#/account/join?"
 POLL_S: Final = 0.25
 STEP_S_MAX: Final = 660.0
 """Seconds to wait for the other device. The node should end the session first, at ten minutes."""
+DRAFT_VALIDITY_MS: Final = 900_000
+"""How long a draft is valid: a session's ten minutes, and five more to commit the transaction."""
+DRAFT_VALIDITY_MS_MAX: Final = 86_400_000
+"""How far ahead of the co-signer's own clock a draft may expire. Without this limit, the sender
+could keep a co-signature for years before using it."""
 FINGERPRINT_BYTES: Final = 10
 
 Purpose = Literal["patient.activate", "recovery.open", "proxy.appoint"]
@@ -48,6 +53,7 @@ class Draft(Record, frozen=True):
     """The parts of an unsigned transaction that the co-signer reviews and signs."""
 
     nonce: Nonce
+    valid_until_ms: Milliseconds
     action: CosignedAction
 
 
@@ -107,7 +113,8 @@ def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -
 def signed_bytes(cosigning: Cosigning, draft: Draft) -> bytes:
     """Returns the bytes that the co-signer signs to approve the `draft` transaction."""
     actions = (ACTION.encode(draft.action),)
-    return approval_payload(cosigning.genesis_hash, cosigning.sender, draft.nonce, actions)
+    transaction = Transaction(cosigning.sender, draft.nonce, draft.valid_until_ms, actions, ())
+    return approval_payload(cosigning.genesis_hash, BODY.encode(transaction))
 
 
 class CosigningApi:

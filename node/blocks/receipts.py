@@ -7,7 +7,6 @@ from chain.block import Block, Result, result_tree
 from chain.certificate import Certificate
 from chain.merkle import MerkleTree
 from chain.receipt import RECEIPT, Receipt
-from chain.transaction import SIGNED, merkle_leaf
 from storage.protocols import Store
 
 BLOCKS_CACHED_MAX: Final = 8
@@ -20,8 +19,7 @@ class _Proven:
         self.block = block
         self.results = results
         self.certificate = certificate
-        signed = [SIGNED.decode(raw) for raw in block.transactions]
-        self.transactions = MerkleTree([merkle_leaf(each.id, each.signature) for each in signed])
+        self.transactions = MerkleTree(block.transactions)
         self.outcomes = result_tree(results)
 
 

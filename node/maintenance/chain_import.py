@@ -13,7 +13,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import GENESIS
 from chain.lineage import check_step, recovered
 from chain.merkle import MerkleTree
-from chain.transaction import SIGNED, merkle_leaf
+from chain.transaction import SIGNED
 from chain.validators import ValidatorSet
 from node.assembly import begin_chain
 from node.blocks.chain_file import ChainEntry, ChainReader, export_frames
@@ -134,10 +134,8 @@ class ChainImport:
         changes = header.next_validators_hash != header.validators_hash
         if validators.hash != header.next_validators_hash or changes != (following is not None):
             raise InvalidMessage("chain.other_validators", "next_validators")
-        signed = [SIGNED.decode(raw) for raw in block.transactions]
-        ids = [each.id for each in signed]
-        leaves = [merkle_leaf(id_, each.signature) for id_, each in zip(ids, signed, strict=True)]
-        if MerkleTree(leaves).root != header.transaction_root:
+        ids = [SIGNED.decode(raw).id for raw in block.transactions]
+        if MerkleTree(block.transactions).root != header.transaction_root:
             raise InvalidMessage("chain.other_transactions", "transactions")
         if len(results) != len(ids) or result_root(results) != header.result_root:
             raise InvalidMessage("chain.other_results", "results")

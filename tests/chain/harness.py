@@ -6,7 +6,7 @@ from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Paramete
 from chain.keys import Domain, SigningKey
 from chain.merkle import MerkleTree
 from chain.receipt import Receipt
-from chain.transaction import SIGNED, SignedTransaction, Transaction, merkle_leaf, sign_transaction
+from chain.transaction import SIGNED, SignedTransaction, Transaction, sign_transaction
 from chain.transport import transport_certificate
 from chain.validators import ValidatorSet
 from tests.support.encryption import hybrid_key
@@ -48,7 +48,7 @@ class Harness:
         )
 
     def transaction(self, nonce: bytes) -> SignedTransaction:
-        body = Transaction(b"p" * 16, nonce, 5_000, (b"\x01\x90",), (), ())
+        body = Transaction(b"p" * 16, nonce, 5_000, (b"\x01\x90",), ())
         return sign_transaction(body, self.sender, self.genesis.hash)
 
     def header(
@@ -58,7 +58,7 @@ class Harness:
         following: ValidatorSet,
         **changes: object,
     ) -> Header:
-        leaves = [merkle_leaf(each.id, each.signature) for each in self.transactions]
+        leaves = [SIGNED.encode(each) for each in self.transactions]
         fields: dict[str, object] = {
             "chain_id": "net",
             "height": height,
@@ -91,7 +91,7 @@ class Harness:
     def receipt(self, index: int = 1, signers: tuple[str, ...] = NAMES[:3]) -> Receipt:
         validators = self.genesis.validators
         header = self.header(7, validators, validators)
-        leaves = [merkle_leaf(each.id, each.signature) for each in self.transactions]
+        leaves = [SIGNED.encode(each) for each in self.transactions]
         return Receipt(
             SIGNED.encode(self.transactions[index]),
             self.results[index],

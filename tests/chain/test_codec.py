@@ -157,7 +157,7 @@ def test_arbitrary_bytes_round_trip_or_are_rejected(body: bytes) -> None:
 
 @given(st.data())
 def test_mutated_transaction_round_trips_or_is_rejected(data: st.DataObject) -> None:
-    transaction = Transaction(bytes(16), bytes(16), 10, (b"\x01\x90",), (), ())
+    transaction = Transaction(bytes(16), bytes(16), 10, (b"\x01\x90",), ())
     raw = bytearray(BODY.encode(transaction))
     raw[data.draw(st.integers(0, len(raw) - 1))] ^= data.draw(st.integers(1, 255))
     try:

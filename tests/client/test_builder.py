@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from chain.errors import InvalidMessage
-from chain.keys import Domain, SigningKey
-from chain.transaction import BODY, SIGNED
+from chain.keys import SigningKey
+from chain.transaction import BODY, SIGNED, Transaction, sign_transaction
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryName, Recipient, open_category_key
 from client.crypto.sealing import Random, new_private_key
@@ -187,17 +187,24 @@ def test_real_bundles_commit_in_full(
         assert inline <= consortium.genesis.parameters.inline_attachment_bytes_max
 
 
-def test_rejects_altered_cosignature(consortium: Consortium, ledger: Ledger, rng: Random) -> None:
-    """The patient's co-signature covers the sender and the content, and is valid once."""
+@pytest.mark.parametrize("field", Transaction.__struct_fields__)
+def test_cosignature_covers_every_field(
+    field: str, consortium: Consortium, ledger: Ledger, rng: Random
+) -> None:
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
-    body = BODY.decode(SIGNED.decode(submission.transaction.raw).body)
-    other = msgspec.structs.replace(body, nonce=b"x" * 16)
-    raw = BODY.encode(other)
-    key = consortium.wallets["hospital-a"].signing_key
+    original = submission.transaction.signed
+    body = BODY.decode(original.body)
+    sender = consortium.wallets["hospital-b" if field == "sender" else "hospital-a"]
+    changes = {
+        "sender": sender.principal,
+        "nonce": b"x" * 16,
+        "valid_until_ms": body.valid_until_ms + 1,
+        "actions": body.actions[::-1],
+        "attachments": body.attachments[::-1],
+    }
+    other = msgspec.structs.replace(body, **{field: changes[field]})
     signed = SIGNED.encode(
-        type(submission.transaction.signed)(
-            raw, key.sign(consortium.genesis.hash, Domain.TRANSACTION, raw)
-        )
+        sign_transaction(other, sender.signing_key, consortium.genesis.hash, original.approvals)
     )
     with pytest.raises(InvalidMessage) as caught:
         ledger.commit(signed, submission.transaction.attachments)

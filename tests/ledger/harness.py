@@ -5,8 +5,6 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from itertools import count
 
-from msgspec.structs import replace
-
 from chain.block import Result
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import SigningKey
@@ -169,13 +167,7 @@ class Harness:
     def next_block(self) -> BlockContext:
         return BlockContext(self.height + 1, self.timestamp_ms + BLOCK_MS)
 
-    def transaction(
-        self,
-        sender: str,
-        *actions: Action,
-        approvals: Sequence[tuple[str, SigningKey]] = (),
-        valid_for_ms: int = 60_000,
-    ) -> Transaction:
+    def transaction(self, sender: str, *actions: Action, valid_for_ms: int = 60_000) -> Transaction:
         """Builds a transaction that lists exactly the attachments that its actions reference."""
         rules = RULE_SETS[max(RULE_SETS)].rules
         named = dict.fromkeys(
@@ -187,7 +179,6 @@ class Harness:
             self.next_block.timestamp_ms + valid_for_ms,
             tuple(ACTION.encode(action) for action in actions),
             tuple(AttachmentRef(attachment, 100) for attachment in named),
-            tuple(Approval(person(who), by.public, BLANK_SIGNATURE) for who, by in approvals),
         )
 
     def prepared(
@@ -197,12 +188,9 @@ class Harness:
         approvals: Sequence[tuple[str, SigningKey]] = (),
         valid_for_ms: int = 60_000,
     ) -> Prepared:
-        return prepare(
-            encoded(
-                self.transaction(sender, *actions, approvals=approvals, valid_for_ms=valid_for_ms)
-            ),
-            self.parameters,
-        )
+        body = self.transaction(sender, *actions, valid_for_ms=valid_for_ms)
+        cosigners = [(person(who), by.public) for who, by in approvals]
+        return prepare(encoded(body, *cosigners), self.parameters)
 
     def submit(
         self,
@@ -279,15 +267,19 @@ class Harness:
         """Proposes and approves the keys of `phone`, and so starts the waiting period."""
         officer = self.officer_of(sender)
         approval = IdentityApprove(proposal.change, person(officer))
-        bare = self.transaction(sender, proposal, approval, approvals=[(officer, key(officer))])
-        proof = Approval(owner_of(proposal.change), key(phone).public, BLANK_SIGNATURE)
-        signed = encoded(replace(bare, approvals=(*bare.approvals, proof)))
+        signed = encoded(
+            self.transaction(sender, proposal, approval),
+            (person(officer), key(officer).public),
+            (owner_of(proposal.change), key(phone).public),
+        )
         return self.commit(prepare(signed, self.parameters)).results[0]
 
 
-def encoded(transaction: Transaction) -> bytes:
-    """Encodes a transaction with a dummy signature, which the ledger does not check."""
-    return SIGNED.encode(SignedTransaction(BODY.encode(transaction), BLANK_SIGNATURE))
+def encoded(transaction: Transaction, *cosigners: tuple[bytes, bytes]) -> bytes:
+    """Encodes a transaction with dummy signatures, which the ledger does not check. Each co-signer
+    is a principal and a public key."""
+    approvals = tuple(Approval(*each, BLANK_SIGNATURE) for each in cosigners)
+    return SIGNED.encode(SignedTransaction(BODY.encode(transaction), approvals, BLANK_SIGNATURE))
 
 
 def registration(patient: str) -> PatientRegister:

@@ -90,7 +90,6 @@ class Chain:
             self.next_block.timestamp_ms + 60_000,
             tuple(ACTION.encode(action) for action in actions),
             (),
-            (),
         )
         return SIGNED.encode(sign_transaction(transaction, key(sender), GENESIS.hash))
 

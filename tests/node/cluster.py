@@ -272,7 +272,6 @@ class Cluster:
                 SystemClock().wall_ms() + 600_000,
                 tuple(ACTION.encode(each) for each in actions or (self.enrollment(nonce),)),
                 (),
-                (),
             ),
         )
 
@@ -292,7 +291,6 @@ class Cluster:
                 SystemClock().wall_ms() + 600_000,
                 tuple(ACTION.encode(each) for each in actions),
                 tuple(AttachmentRef(digest, size) for digest, size in sizes),
-                (),
             ),
         )
 

@@ -29,7 +29,7 @@ def test_backups_drop_a_transaction_whose_key_was_replaced() -> None:
         commit(simulation, replace(enroll_action(CLINICIAN), signing_key=OLD.public))
         actions = (ACTION.encode(enroll_action(bytes(16))),)
         until_ms = simulation.signing_ms("a") + VALID_MS
-        pending = Transaction(CLINICIAN, bytes(16), until_ms, actions, (), ())
+        pending = Transaction(CLINICIAN, bytes(16), until_ms, actions, ())
         raw = SIGNED.encode(sign_transaction(pending, OLD, simulation.genesis.hash))
         gossip(simulation, raw, to="bcd")
         simulation.advance(0.1)

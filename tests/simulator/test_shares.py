@@ -230,7 +230,6 @@ class ManyPrincipals(Flooder):
             self.machine.clock.wall_ms() + self.valid_ms,
             tuple(ACTION.encode(each) for each in actions or [enroll_action(nonce)]),
             tuple(AttachmentRef(*each) for each in named),
-            (),
         )
         key = SigningKey(sender.ljust(32, b"p"))
         raw = SIGNED.encode(sign_transaction(transaction, key, self.simulation.genesis.hash))

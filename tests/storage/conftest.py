@@ -9,7 +9,7 @@ import pytest
 from chain.block import OK, ZERO_HASH, Block, Header, Result, result_tree
 from chain.certificate import Certificate
 from chain.merkle import EMPTY_ROOT, MerkleTree
-from chain.transaction import SIGNED, SignedTransaction, merkle_leaf
+from chain.transaction import SIGNED, SignedTransaction
 from storage.disk import RealDisk
 from storage.integrity import create_store, open_store
 from storage.memory import MemoryKeyValues, memory_store
@@ -44,10 +44,10 @@ class Chain:
         tip = self.store.tip()
         assert tip is not None
         writes = writes or {}
-        signed = [SignedTransaction(body, BLANK_SIGNATURE) for body in bodies]
+        signed = [SignedTransaction(body, (), BLANK_SIGNATURE) for body in bodies]
         results = results or (OK,) * len(signed)
         staged = self.store.stage(writes)
-        transactions = MerkleTree([merkle_leaf(each.id, each.signature) for each in signed])
+        transactions = MerkleTree([SIGNED.encode(each) for each in signed])
         new = header(
             tip.header.height + 1,
             tip.header.hash,

@@ -186,7 +186,7 @@ async def post_cosigning_signature(call: Call) -> web.Response:
 
 @ROUTES.route(f"POST {_PATH}/cancel", PUBLIC, _SESSION, _CODE)
 async def cancel_cosigning(call: Call) -> web.Response:
-    """Ends a co-signing session. A signature that the sender has already fetched stays valid."""
+    """Ends a co-signing session. A fetched signature stays valid until its draft expires."""
     found = _found(call)
     call.api.cosignings.remove(found.code)
     return call.reply(found)

@@ -130,13 +130,19 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
 
 
 @pytest.mark.guarantee("P52")
-async def test_draft_with_another_encryption_key_is_not_signed() -> None:
+@pytest.mark.parametrize(
+    ("has_own_key", "valid_until_ms", "error"),
+    [(False, 0, "does not match the co-signing link"), (True, 2**47, "more than a day from now")],
+)
+async def test_draft_with_another_key_or_a_distant_expiry_is_not_signed(
+    *, has_own_key: bool, valid_until_ms: int, error: str
+) -> None:
     wallet, spy = (new_wallet("patient", None, random_bytes) for _ in range(2))
-    keys = (wallet.signing_key.public, card(spy).encryption_key)
+    keys = (wallet.signing_key.public, card(wallet if has_own_key else spy).encryption_key)
     action = PatientActivate(wallet.principal + bytes(16), bytes(16), *keys)
     remote = AsyncMock()
-    remote.wait_for.return_value = Draft(bytes(16), action)
+    remote.wait_for.return_value = Draft(bytes(16), valid_until_ms, action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
-    with pytest.raises(OperatorError, match="does not match the co-signing link"):
+    with pytest.raises(OperatorError, match=error):
         await sign_draft(remote, opened, wallet, confirm=False)
     remote.post.assert_awaited_once_with("card", card(wallet))

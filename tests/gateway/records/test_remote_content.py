@@ -98,7 +98,6 @@ async def test_node_skips_only_other_members_records_of_patients(
             0,
             tuple(map(ACTION.encode, actions)),
             tuple(AttachmentRef(each, 1) for each in hashes),
-            (),
         )
         store = harness.a.solo.store
         assert foreign_content(store, "hospital-b", transaction) == {new, amended}

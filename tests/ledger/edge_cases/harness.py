@@ -17,6 +17,7 @@ from chain.genesis import Genesis, Member, NodeEntry
 from chain.keys import ED25519, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transaction import (
+    BODY,
     SIGNED,
     Approval,
     AttachmentRef,
@@ -130,15 +131,15 @@ class EdgeCaseHarness(SupplyHarness):
             for each in bare.attachments
         )
         sender, signing_key = self.gateways.get(step.sender) or (bare.sender, key(step.sender))
-        payload = approval_payload(self.genesis_hash, sender, bare.nonce, bare.actions)
+        whole = Transaction(sender, bare.nonce, bare.valid_until_ms, bare.actions, refs)
+        payload = approval_payload(self.genesis_hash, BODY.encode(whole))
         approvals = tuple(
             Approval(
                 owner_of(getattr(step.actions[-1], field)), each.public, each.sign_raw(payload)
             )
             for field, each in step.cosigners.items()
         )
-        whole = Transaction(sender, bare.nonce, bare.valid_until_ms, bare.actions, refs, approvals)
-        return SIGNED.encode(sign_transaction(whole, signing_key, self.genesis_hash))
+        return SIGNED.encode(sign_transaction(whole, signing_key, self.genesis_hash, approvals))
 
     def _resigned(self, action: Action) -> Action:
         """Recomputes the signatures and hashes that cover fields which a test may have changed."""

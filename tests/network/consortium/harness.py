@@ -144,9 +144,7 @@ class Consortium:
 
     def signed(self, member: str, *actions: Any) -> bytes:
         wallet, encoded = self.administrator(member), tuple(map(ACTION.encode, actions))
-        body = Transaction(
-            wallet.principal, random_bytes(16), in_half_an_hour_ms(), encoded, (), ()
-        )
+        body = Transaction(wallet.principal, random_bytes(16), in_half_an_hour_ms(), encoded, ())
         genesis_hash = self.testnet.network.genesis_hash
         return SIGNED.encode(sign_transaction(body, wallet.signing_key, genesis_hash))
 

@@ -71,7 +71,6 @@ class Forger:
             "valid_until_ms": in_half_an_hour_ms(),
             "actions": actions or (ACTION.encode(RecordRetract(random_bytes(32), 2)),),
             "attachments": (),
-            "approvals": (),
         }
         key = changes.pop("key", self.wallet.signing_key)
         genesis_hash = changes.pop("genesis_hash", self.network.network.genesis_hash)
@@ -107,7 +106,7 @@ def sender_cases(forge: Forger) -> list[Case]:
         ),
         Case(
             "a wrong signature",
-            submission(SIGNED.encode(SignedTransaction(honest.body, BLANK_SIGNATURE))),
+            submission(SIGNED.encode(SignedTransaction(honest.body, (), BLANK_SIGNATURE))),
             400,
             "transaction.wrong_signature",
             "signature",

@@ -53,7 +53,6 @@ def naming(four: Cluster, sender: str, nonce: int, *seals: bytes) -> bytes:
             four.nodes[sender].node.parts.clock.wall_ms() + 600_000,
             tuple(ACTION.encode(each) for each in actions),
             tuple(AttachmentRef(digest, size) for digest, size in sizes),
-            (),
         ),
     )
 
@@ -205,7 +204,6 @@ async def test_attachments_of_a_rejected_transaction_can_be_used_by_the_next(
                 four.nodes["hospital-a"].node.parts.clock.wall_ms() + 600_000,
                 (ACTION.encode(CategoryOpen(action.owner, action.category, DIGEST)),),
                 (AttachmentRef(DIGEST, len(SEALS)),),
-                (),
             ),
         )
         right = naming(four, "hospital-b", 5, SEALS)

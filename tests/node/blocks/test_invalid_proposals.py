@@ -133,7 +133,7 @@ def decided_before(one: LoneValidator, faulty: bool) -> Executed:
 @rejected_as("block.bad_transaction")
 def invalid_signature(one: LoneValidator, faulty: bool) -> Executed:
     signed = SIGNED.decode(one.transaction())
-    forged = SignedTransaction(signed.body, BLANK_SIGNATURE) if faulty else signed
+    forged = SignedTransaction(signed.body, (), BLANK_SIGNATURE) if faulty else signed
     return validate(one, one.executed(SIGNED.encode(forged)).block)
 
 
@@ -173,7 +173,7 @@ def malformed_and_certified(one: LoneValidator, faulty: bool) -> Executed:
     block = one.executed(one.transaction()).block
     if faulty:
         block = Block(
-            block.header, (SIGNED.encode(SignedTransaction(b"no body", BLANK_SIGNATURE)),)
+            block.header, (SIGNED.encode(SignedTransaction(b"no body", (), BLANK_SIGNATURE)),)
         )
     return validate(one, block, certified=True)
 

@@ -20,6 +20,7 @@ from chain.genesis import GenesisPrincipal, Member
 from chain.keys import Domain, SigningKey
 from chain.readiness import Readiness, sign_readiness
 from chain.transaction import (
+    BODY,
     SIGNED,
     Approval,
     Transaction,
@@ -239,18 +240,11 @@ class Peers:
             ProposalVote(bytes(16), "for", (ready[1],)),
         )
         sender, nonce, encoded = b"a".ljust(16, b"."), bytes(16), tuple(map(ACTION.encode, actions))
-        asked = msgpack.encode((sender, nonce, encoded))
+        transaction = Transaction(sender, nonce, self.one.now_ms + 60_000, encoded, ())
         approver = self.key("b", b"a")
-        approval = approver.sign(self.genesis_hash, Domain.APPROVAL, asked)
-        transaction = Transaction(
-            sender,
-            nonce,
-            self.one.now_ms + 60_000,
-            encoded,
-            (),
-            (Approval(b"b".ljust(16, b"."), approver.public, approval),),
-        )
-        signed = sign_transaction(transaction, self.key("a", b"a"), self.genesis_hash)
+        signature = approver.sign(self.genesis_hash, Domain.APPROVAL, BODY.encode(transaction))
+        approvals = (Approval(b"b".ljust(16, b"."), approver.public, signature),)
+        signed = sign_transaction(transaction, self.key("a", b"a"), self.genesis_hash, approvals)
         batch = wire.TransactionBatch((wire.TransactionItem(SIGNED.encode(signed), ()),))
         self.one.node.frame("a", Channel.BULK, *wire.encode(batch))
         return signed, transaction, *actions

@@ -15,8 +15,8 @@ PLACE = Committed(4, 1, OK)
 
 
 def block(height: int, *ids: bytes) -> FreshBlock:
-    signed = SignedTransaction(b"", BLANK_SIGNATURE)
-    body = Transaction(bytes(16), bytes(16), 0, (), (), ())
+    signed = SignedTransaction(b"", (), BLANK_SIGNATURE)
+    body = Transaction(bytes(16), bytes(16), 0, (), ())
     prepared = [Prepared(b"", signed, body, each, (), Lane.NORMAL, 0, Parameters()) for each in ids]
     return FreshBlock(height, height * 1_000, prepared, [OK] * len(ids))
 

@@ -1,15 +1,20 @@
 /** The page that an invitation code opens, where this device creates keys and co-signs. */
 
 import { useState } from "preact/hooks";
-import { encodeAction } from "../lib/actions.js";
 import { base64url, fromHex } from "../lib/bytes.js";
-import { Fingerprint, cosigning, fits, useCosigning } from "../lib/cosigning.js";
+import {
+  DRAFT_VALIDITY_MS_MAX,
+  Fingerprint,
+  cosigning,
+  fits,
+  useCosigning,
+} from "../lib/cosigning.js";
 import { keptWallets } from "../lib/device.js";
 import { cardOf } from "../lib/key-replacement.js";
 import { invitingNode } from "../lib/node.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
-import { approve } from "../lib/transactions.js";
+import { approve, encodeBody } from "../lib/transactions.js";
 import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
@@ -109,19 +114,16 @@ function Start({ opened, offered, ...props }) {
 /** @param {PageProps & {offer: Offer, first: Draft, signed: (signed: {kept?: KeptWallet}) => void}} props */
 function Agree({ session, network, offer: { opened, wallet, card }, first, signed }) {
   // Freeze the action that is shown, so that the node cannot swap it before it is signed.
-  const [{ nonce, action }] = useState(first);
+  const [{ nonce, valid_until_ms, action }] = useState(first);
   if (!fits(opened, card, action))
     return html`<${Stopped} error=${new Problem("cosigning.other_action")} />`;
+  if (!(valid_until_ms <= Date.now() + DRAFT_VALIDITY_MS_MAX))
+    return html`<${Stopped} error=${new Problem("cosigning.valid_too_long")} />`;
 
   /** @param {KeptWallet} [kept] A new key is saved before it signs. */
   async function sign(kept) {
-    const [, , signature] = await approve(
-      network.genesis_hash,
-      wallet,
-      opened.sender,
-      fromHex(nonce),
-      [await encodeAction(action)],
-    );
+    const body = await encodeBody(opened.sender, fromHex(nonce), valid_until_ms, [action], []);
+    const [, , signature] = await approve(network.genesis_hash, wallet, body);
     await cosigning(opened.code, "signature", { signature: base64url(signature) });
     // An invitation chooses the node of a device's first wallet, and never changes it afterward.
     if (kept && (await keptWallets()).length === 1 && !localStorage.getItem("node"))

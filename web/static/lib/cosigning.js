@@ -21,12 +21,16 @@ import { html, useLoad } from "./ui.js";
  * @property {string} organization
  * @property {Card | null} card
  * @property {boolean} enrolled
- * @property {{nonce: string, action: Action} | null} draft
+ * @property {{nonce: string, valid_until_ms: number, action: Action} | null} draft
  * @property {string | null} signature
  * @property {number | null} effective_ms
  */
 
 const POLL_MS = 700;
+/** How long a draft is valid: a session's ten minutes, and five more to commit the transaction. */
+export const DRAFT_VALIDITY_MS = 900_000;
+/** How far ahead a draft may expire, so that the sender cannot keep a co-signature for later. */
+export const DRAFT_VALIDITY_MS_MAX = 86_400_000;
 
 /** Reads a co-signing, or takes a `step` that needs no token. @param {string} code @returns {Promise<Cosigning>} */
 export async function cosigning(code, step = "", document = {}) {

@@ -2,9 +2,10 @@
 
 import { useRef, useState } from "preact/hooks";
 import { fromBase64url, fromHex, randomId } from "./bytes.js";
-import { Fingerprint, cosigning, useCosigning } from "./cosigning.js";
+import { DRAFT_VALIDITY_MS, Fingerprint, cosigning, useCosigning } from "./cosigning.js";
 import { NODES, ownNode } from "./node.js";
 import { QrCode } from "./qr.js";
+import { signingMs } from "./transactions.js";
 import { Button, Details, Failure, Loaded, href, html, useLoad } from "./ui.js";
 import { t } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
@@ -22,6 +23,8 @@ import { t } from "./i18n.js";
 export function Invitation({ session, code, actionFor, done, cancelled }) {
   const load = useCosigning(code);
   const [nonce] = useState(randomId);
+  // The expiry is chosen once, because a draft can be posted again only with the same content.
+  const validUntilMs = useRef(0);
   // Freeze the card that was compared, so that the node cannot swap it before signing.
   const compared = useRef(/** @type {Card | null | undefined} */ (null));
   const card = (compared.current ??= load.data?.card);
@@ -31,6 +34,7 @@ export function Invitation({ session, code, actionFor, done, cancelled }) {
     if (!card || !action || !signature) return;
     await session.submit([action], {
       nonce: fromHex(nonce),
+      validUntilMs: validUntilMs.current,
       approvals: [[fromHex(card.id), fromHex(card.signing_key), fromBase64url(signature)]],
     });
     await done(card);
@@ -39,7 +43,9 @@ export function Invitation({ session, code, actionFor, done, cancelled }) {
   /** @param {Card} card */
   async function confirm(card) {
     const action = actionFor(card, Boolean(load.data?.enrolled));
-    await session.post(`/v1/cosignings/${code}/draft`, { nonce, action });
+    validUntilMs.current ||= (await signingMs(session)) + DRAFT_VALIDITY_MS;
+    const draft = { nonce, valid_until_ms: validUntilMs.current, action };
+    await session.post(`/v1/cosignings/${code}/draft`, draft);
     setAction(action);
   }
 

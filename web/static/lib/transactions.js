@@ -16,8 +16,9 @@ import { Problem } from "./problems.js";
  * @typedef {object} Extras
  * @property {Bytes[]} [attachments]
  * @property {Signer[]} [cosigners] Further keys of this device that sign.
- * @property {Approval[]} [approvals] Signatures from other devices, made for `nonce`.
+ * @property {Approval[]} [approvals] Signatures from other devices, made for the next two values.
  * @property {Bytes} [nonce]
+ * @property {number} [validUntilMs]
  */
 
 const VALID_MS = 300_000;
@@ -25,12 +26,37 @@ const VALID_MS = 300_000;
 const AHEAD_MS_MAX = 7_200_000;
 
 /**
- * Returns a co-signature for a transaction from `sender`.
- * @param {string} genesisHash @param {Signer} signer @param {string} sender @param {Bytes} nonce
- * @param {Bytes[]} actions @returns {Promise<Approval>}
+ * Returns the time from which a new transaction's validity is counted.
+ * @param {Session} session
  */
-export async function approve(genesisHash, { principal, signingSeed }, sender, nonce, actions) {
-  const covered = payload(genesisHash, "approval", pack([fromHex(sender), nonce, actions]));
+export async function signingMs(session) {
+  const chainMs = (await session.get("/v1/time")).timestamp_ms;
+  const nowMs = session.nowMs();
+  return Math.max(nowMs, Math.min(chainMs, nowMs + AHEAD_MS_MAX));
+}
+
+/**
+ * Returns the encoded body of a transaction.
+ * @param {string} sender @param {Bytes} nonce @param {number} validUntilMs
+ * @param {Action[]} actions @param {Bytes[]} attachments
+ */
+export async function encodeBody(sender, nonce, validUntilMs, actions, attachments) {
+  return encode([
+    fromHex(sender),
+    nonce,
+    validUntilMs,
+    await Promise.all(actions.map(encodeAction)),
+    await Promise.all(attachments.map(async (raw) => [await sha256(raw), raw.length])),
+  ]);
+}
+
+/**
+ * Returns a co-signature for the transaction with this encoded `body`.
+ * @param {string} genesisHash @param {Signer} signer @param {Bytes} body
+ * @returns {Promise<Approval>}
+ */
+export async function approve(genesisHash, { principal, signingSeed }, body) {
+  const covered = payload(genesisHash, "approval", body);
   return [fromHex(principal), await signingKey(signingSeed), await sign(signingSeed, covered)];
 }
 
@@ -39,26 +65,17 @@ export async function approve(genesisHash, { principal, signingSeed }, sender, n
  * @param {Session} session @param {Action[]} documents @param {Extras} extras
  */
 export async function submit(session, documents, extras) {
-  const { attachments = [], cosigners = [], approvals = [], nonce = random(16) } = extras;
+  const { attachments = [], cosigners = [], nonce = random(16) } = extras;
   const { principal, signingSeed } = session.wallet;
   const genesisHash = session.network.genesis_hash;
-  const actions = await Promise.all(documents.map(encodeAction));
-  const chainMs = (await session.get("/v1/time")).timestamp_ms;
-  const nowMs = session.nowMs();
-  const body = encode([
-    fromHex(principal),
-    nonce,
-    Math.max(nowMs, Math.min(chainMs, nowMs + AHEAD_MS_MAX)) + VALID_MS,
-    actions,
-    await Promise.all(attachments.map(async (raw) => [await sha256(raw), raw.length])),
-    [
-      ...approvals,
-      ...(await Promise.all(
-        cosigners.map((each) => approve(genesisHash, each, principal, nonce, actions)),
-      )),
-    ],
-  ]);
-  const signed = encode([body, await sign(signingSeed, payload(genesisHash, "transaction", body))]);
+  const validUntilMs = extras.validUntilMs ?? (await signingMs(session)) + VALID_MS;
+  const body = await encodeBody(principal, nonce, validUntilMs, documents, attachments);
+  const approvals = [
+    ...(extras.approvals ?? []),
+    ...(await Promise.all(cosigners.map((each) => approve(genesisHash, each, body)))),
+  ];
+  const covered = payload(genesisHash, "transaction", pack([body, approvals]));
+  const signed = encode([body, approvals, await sign(signingSeed, covered)]);
   const response = await session
     .request("/v1/transactions?wait=committed&timeout_ms=30000", {
       method: "POST",

@@ -362,9 +362,9 @@ const readValidators = async (raw) => ({ keys: new Map(decode(raw)[0]), hash: aw
 
 /** @param {unknown} raw */
 async function readTransaction(raw) {
-  const [body, signature] = array(decode(bytes(raw)), 2);
+  const [body] = array(decode(bytes(raw)), 3);
   const id = await sha256(bytes(body));
-  return { id, body, leaf: concat(id, bytes(signature)) };
+  return { id, body, leaf: bytes(raw) };
 }
 
 /**

@@ -52,7 +52,7 @@ async def test_verifies_in_groups_and_responds_in_order(node: Node) -> None:
 
 async def test_bad_transaction_is_reported_and_the_others_continue(node: Node) -> None:
     first, second, third = built(node, 3)
-    forged = SIGNED.encode(SignedTransaction(second.signed.body, BLANK_SIGNATURE))
+    forged = SIGNED.encode(SignedTransaction(second.signed.body, (), BLANK_SIGNATURE))
     noise = b"\x00\x00\x00\x03\xc1bc"
     reply = await stream(node, frame(first.raw) + noise + frame(forged) + frame(third.raw))
     answers = lines(reply)

@@ -39,7 +39,9 @@ async def post(node: Node, at: Cosigning, step: str, what: Any, by: Wallet | Non
 def draft_for(wallet: Wallet, actor: Wallet, kind: Any = PatientActivate) -> Draft:
     keys = card(wallet)
     return Draft(
-        b"n" * 16, kind(keys.id + bytes(16), actor.principal, keys.signing_key, keys.encryption_key)
+        b"n" * 16,
+        0,
+        kind(keys.id + bytes(16), actor.principal, keys.signing_key, keys.encryption_key),
     )
 
 
@@ -47,7 +49,7 @@ async def test_a_device_without_a_token_co_signs_and_then_signs_in(
     node: Node, opened: Cosigning
 ) -> None:
     phone, desk, path = node.cast.patient, node.cast.clinician, f"{PATH}/{opened.code.hex()}"
-    draft = draft_for(phone, desk)
+    draft = replace(draft_for(phone, desk), valid_until_ms=opened.expires_ms)
     signature = phone.signing_key.sign_raw(signed_bytes(opened, draft))
     for _ in range(2):
         assert await post(node, opened, "card", card(phone)) == "ok"
@@ -58,7 +60,9 @@ async def test_a_device_without_a_token_co_signs_and_then_signs_in(
     builder = node.transactions.builder(desk)
     builder.add(draft.action)
     builder.add_approval(
-        Approval(phone.principal, phone.signing_key.public, signature), draft.nonce
+        Approval(phone.principal, phone.signing_key.public, signature),
+        draft.nonce,
+        draft.valid_until_ms,
     )
     await committed(node, builder)
     assert (await node.get(path)).document["effective_ms"] is None

@@ -234,7 +234,7 @@ async def test_rejects_malformed_bodies(
 async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, ...], str]]:
     transactions = node.transactions
     built = transactions.enroll(transactions.newcomer())
-    other_key = SignedTransaction(built.signed.body, BLANK_SIGNATURE)
+    other_key = SignedTransaction(built.signed.body, (), BLANK_SIGNATURE)
     builder = transactions.builder(node.cast.unenrolled)
     builder.rotate_keys(
         node.cast.unenrolled.principal, None, node.cast.unenrolled.encryption_keys[0].public, 0
@@ -267,7 +267,7 @@ async def test_values_that_msgspec_would_quote_are_not_echoed(node: Node) -> Non
     """msgspec's message contains the unknown kind of action, which must not be returned."""
     action = b"\x01\x92\xa9" + MARK.encode() + b"\xc0"
     body = Transaction(
-        node.cast.clinician.principal, b"n" * 16, node.clock.now_ms + 1_000, (action,), (), ()
+        node.cast.clinician.principal, b"n" * 16, node.clock.now_ms + 1_000, (action,), ()
     )
     signed = sign_transaction(body, node.cast.clinician.signing_key, node.solo.genesis.hash)
     reply = await node.submit(SIGNED.encode(signed))
