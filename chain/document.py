@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar, cast, get_args
 import msgspec
 from msgspec import inspect
 
-from chain.codec import invalid_field
+from chain.codec import default_of, invalid_field
 from chain.errors import InvalidMessage
 
 T = TypeVar("T")
@@ -135,7 +135,7 @@ def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> An
 
 def _struct_from(
     document: Any, kind: inspect.StructType, field: str, *, lenient: bool
-) -> list[Any]:
+) -> list[Any] | dict[str, Any]:
     if not isinstance(document, Mapping):
         raise InvalidMessage("document.wrong_type", field, "expected an object")
     known = {each.encode_name for each in kind.fields}
@@ -162,7 +162,9 @@ def _struct_from(
             values.append(_default(each))
         else:
             raise InvalidMessage("document.missing_field", pointer)
-    return values
+    if kind.array_like:
+        return values
+    return {each.encode_name: value for each, value in zip(kind.fields, values, strict=True)}
 
 
 @cache
@@ -181,8 +183,7 @@ def _scalar_fields(shape: Any) -> frozenset[str]:
 
 
 def _default(field: inspect.Field) -> Any:
-    value = field.default
-    return msgspec.to_builtins(value, builtin_types=(bytes,))
+    return msgspec.to_builtins(default_of(field), builtin_types=(bytes,))
 
 
 def _union_from(document: Any, kind: inspect.UnionType, field: str, *, lenient: bool) -> Any:
@@ -262,6 +263,9 @@ def _struct_schema(
 ) -> dict[str, Any]:
     properties = {each.encode_name: _schema(each.type, components) for each in kind.fields}
     required = [each.encode_name for each in kind.fields if each.required]
+    for each in kind.fields:
+        if isinstance(kind, inspect.StructType) and not each.required:
+            properties[each.encode_name]["default"] = _to(default_of(each), each.type)
     if isinstance(kind, inspect.StructType) and kind.tag is not None:
         properties = {TYPE_FIELD: {"const": kind.tag}} | properties
         required = [TYPE_FIELD, *required]
@@ -273,6 +277,8 @@ def _struct_schema(
         "required": required,
         "additionalProperties": False,
     }
+    if isinstance(kind, inspect.StructType) and not kind.array_like:
+        described["x-encoded-by-name"] = True
     # A second type with the same name stays inline.
     if components is None or components.setdefault(title, described) != described:
         return described

@@ -25,6 +25,8 @@ from chain.transaction import (
 )
 from chain.transport import check_address, check_transport_certificate
 from chain.types import (
+    DAY_MS,
+    HOUR_MS,
     ChainId,
     MemberId,
     Milliseconds,
@@ -40,16 +42,18 @@ GENESIS_BYTES_MAX: Final = 4 << 20
 MEMBERS_MAX: Final = 1_000
 BUCKET_ENTRIES: Final = 128
 """The target number of entries per bucket. Up to this size, rehashing a bucket is cheap."""
-_DAY_MS: Final = 86_400_000
 Positive = Annotated[int, Meta(ge=1, le=2**53)]
+Switch = Annotated[int, Meta(ge=0, le=1)]
 
 
-class Parameters(Record, frozen=True):
+class Parameters(Record, frozen=True, array_like=False):
     """The consortium's limits and timeouts. `PARAMETER_RANGES` lists those open to a vote.
 
     `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
-    members activate new rules. If `research_opt_out` is 1, an organization may use its own records
-    for research unless the patient opts out. Patients rely on this setting, so it never changes.
+    members activate new rules.
+
+    The encoding names only the values that differ from these defaults, so a new parameter changes
+    neither the genesis hash nor the state.
     """
 
     rules_version: Positive = 1
@@ -72,7 +76,14 @@ class Parameters(Record, frozen=True):
     censorship_ms: Unsigned = 5_000
     timestamp_drift_ms_max: Unsigned = 10_000
     recovery_wait_ms: Unsigned = 259_200_000
-    research_opt_out: Annotated[int, Meta(ge=0, le=1)] = 0
+    retention_ms: Unsigned = 0
+    emergency_ms: Unsigned = 4 * HOUR_MS
+    emergency_review_ms: Unsigned = 7 * DAY_MS
+    emergencies_max: Unsigned = 100
+    research_opt_out: Switch = 0
+    duty_to_treat: Switch = 1
+    emergency_beyond_summary: Switch = 0
+    second_person_waived: Switch = 0
 
 
 class Range(NamedTuple):
@@ -100,17 +111,28 @@ PARAMETER_RANGES: Final = {
     "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "maximum size of a block"),
     "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "maximum transactions per block"),
     "block_weight_max": Range(1_024, 32_768, "maximum state writes per block"),
-    "key_overlap_ms_max": Range(3_600_000, 366 * _DAY_MS, "how long a replaced key may stay valid"),
+    "key_overlap_ms_max": Range(3_600_000, 366 * DAY_MS, "how long a replaced key may stay valid"),
     "term_blocks": Range(1, 1_000_000, "blocks that one primary proposes in a row"),
     "timeout_base_ms": Range(100, 15_000, "timeout of the first attempt to decide a block"),
     "timeout_ms_max": Range(5_000, 600_000, "longest timeout of an attempt to decide a block"),
     "idle_timeout_ms": Range(2_000, 600_000, "how long an idle primary may be silent"),
     "censorship_ms": Range(1_000, 15_000, "how long a primary may leave a transaction out"),
     "timestamp_drift_ms_max": Range(5_000, 20_000, "allowed drift of a block's timestamp"),
-    "recovery_wait_ms": Range(_DAY_MS, 30 * _DAY_MS, "how long a patient can object to new keys"),
+    "recovery_wait_ms": Range(DAY_MS, 30 * DAY_MS, "how long a patient can object to new keys"),
+    "retention_ms": Range(0, 150 * 366 * DAY_MS, "how long a member's records cannot be erased"),
+    "emergency_ms": Range(HOUR_MS, DAY_MS, "how long emergency access lasts"),
+    "emergency_review_ms": Range(DAY_MS, 30 * DAY_MS, "time allowed to review an emergency"),
+    "emergencies_max": Range(50, 200, "maximum unreviewed emergencies per member"),
 }
 """The allowed range and the description of each parameter that a vote can change, by name."""
-TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000}
+FIXED_PARAMETERS: Final = {
+    "research_opt_out": "members may use their own records for research unless a patient objects",
+    "duty_to_treat": "a denied hospital or clinic may still read its own records for treatment",
+    "emergency_beyond_summary": "emergency access may cover more than the emergency summary",
+    "second_person_waived": "a gateway may create a new patient's keys alone (test networks only)",
+}
+"""What the value 1 means for each switch. Patients rely on these, so no vote can change them."""
+TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000, "second_person_waived": 1}
 """The parameter values that a test network uses instead of the defaults. A genesis file may contain
 them, although they are outside the ranges that a vote may set."""
 _AT_LEAST: Final = {

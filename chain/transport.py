@@ -9,8 +9,7 @@ expires; peers stop trusting it after the member announces another one.
 import re
 from typing import Final
 
-from msgspec import msgpack
-
+from chain.codec import pack
 from chain.errors import InvalidMessage
 from chain.keys import ED25519, Domain, SigningKey, check_public_key, payload, verify, without_suite
 
@@ -52,7 +51,7 @@ def check_transport_certificate(certificate: bytes, field: str) -> None:
 
 def sign_transport_owner(key: SigningKey, genesis_hash: bytes, member: str) -> bytes:
     """Returns the signature that proves that the transport key `key` belongs to `member`."""
-    return key.sign(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
+    return key.sign(genesis_hash, Domain.TRANSPORT_OWNER, pack((member,)))
 
 
 def is_transport_owner(
@@ -60,7 +59,7 @@ def is_transport_owner(
 ) -> bool:
     """Returns whether `signature` was made with the TLS certificate's key and names `member` as
     that key's owner, in the network `genesis_hash`."""
-    message = payload(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
+    message = payload(genesis_hash, Domain.TRANSPORT_OWNER, pack((member,)))
     return verify(transport_key(certificate), signature, message)
 
 

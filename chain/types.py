@@ -38,6 +38,9 @@ MemberId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,31}\Z")]
 
 ChainId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,47}\Z")]
 Unsigned = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+MINUTE_MS: Final = 60_000
+HOUR_MS: Final = 60 * MINUTE_MS
+DAY_MS: Final = 24 * HOUR_MS
 MILLISECONDS_MAX: Final = 253_402_300_799_999
 Milliseconds = Annotated[int, Meta(ge=0, le=MILLISECONDS_MAX)]
 """Milliseconds since 1970-01-01 UTC, up to the end of the year 9999; ISO 8601 and most programming
@@ -45,7 +48,16 @@ languages cannot display later times. Store a sum of durations as `Unsigned` ins
 exceed this limit, and its entry could then not be decoded."""
 
 Role = Literal[
-    "hospital", "clinic", "pharmacy", "manufacturer", "wholesaler", "carrier", "regulator", "payer"
+    "hospital",
+    "clinic",
+    "pharmacy",
+    "manufacturer",
+    "wholesaler",
+    "carrier",
+    "regulator",
+    "payer",
+    "laboratory",
+    "research",
 ]
 PrincipalKind = Literal[
     "administrator", "clinician", "patient", "proxy", "device", "service", "auditor", "app"

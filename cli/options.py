@@ -15,6 +15,7 @@ import click
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
+from chain.types import DAY_MS
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
 from cli.records.bundle_submission import now_ms
 from cli.records.category import category_label
@@ -24,7 +25,6 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
-from ledger.schema.policies import DAY_MS
 from node.operator.errors import InvalidArgument
 
 R = TypeVar("R")

@@ -3,8 +3,8 @@
 import datetime as dt
 from typing import Final
 
+from chain.types import DAY_MS
 from ledger.schema.goods import Amendment
-from ledger.schema.policies import DAY_MS
 
 HOLDS: Final = {
     "recalled": "the goods are recalled",

@@ -6,7 +6,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from chain.transaction import Approval
-from chain.types import PrincipalKind
+from chain.types import PrincipalKind, Role
 from ledger.actions import Action
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
@@ -20,11 +20,11 @@ from ledger.schema.identity import (
     OrganizationEntry,
     PrincipalEntry,
 )
-from ledger.schema.policies import policies
 from ledger.schema.succession import HandoverOffer
 from ledger.state import EntryReader
 from ledger.succession import acting_for, check_not_former
 
+TREATING_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic")
 PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 """The kinds of principal that review emergencies and resolve disputes. A principal's kind never
 changes, so a reviewer cannot be the clinician whose access is being reviewed."""
@@ -46,7 +46,7 @@ def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
 
 def treats_patients(state: EntryReader, member: str) -> bool:
     """Returns True if the organization's role is one that treats patients."""
-    return organization_of(state, member).role in policies(state).treating_roles
+    return organization_of(state, member).role in TREATING_ROLES
 
 
 def is_regulator(request: Request) -> bool:

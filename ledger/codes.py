@@ -175,17 +175,14 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Remove the key, or add its category to the consent.",
         ),
         "consent.too_many": Explanation(
-            (
-                "The patient has reached the limit of active consents for this grantee (policy "
-                "active_consents_max)."
-            ),
+            "The patient has reached the limit of active consents for this grantee.",
             "Revoke a consent that is no longer needed.",
         ),
         "consent.unknown": Explanation(
             "No consent has this id.", "Check the id, or grant the consent first."
         ),
         "emergency.beyond_summary": Explanation(
-            "Break-glass access covers only the emergency summary, unless the policy "
+            "Break-glass access covers only the emergency summary, unless the parameter "
             "emergency_beyond_summary allows more.",
             "Open the emergency without specifying categories.",
         ),
@@ -221,7 +218,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as a privacy officer with that authority.",
         ),
         "emergency.not_treating": Explanation(
-            "Only organizations that treat patients can open emergencies (policy treating_roles).",
+            "Only hospitals and clinics can open emergencies.",
             "Contact the patient's hospital, or ask the patient for consent.",
         ),
         "emergency.open_already": Explanation(
@@ -285,7 +282,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A legal hold protects this data from erasure.", "Wait until the legal hold is lifted."
         ),
         "erasure.retention_unmet": Explanation(
-            "Some of the records are still within their retention period (policy retention_ms).",
+            "Some of the records are still within their retention period (retention_ms).",
             "Request the erasure again after the retention period.",
         ),
         "erasure.too_many_categories": Explanation(

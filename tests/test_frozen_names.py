@@ -12,7 +12,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec import structs
 
+from chain.codec import default_of
 from gateway.database import Primary
 from gateway.plugin import extension_of
 from ledger.rules import TABLES
@@ -42,6 +44,13 @@ def record_line(node: ast.ClassDef) -> str:
     return " ".join([f"record {name}:", *(renamed.get(each, each) for each in fields)])
 
 
+def default_lines(record: type) -> Iterator[str]:
+    """Lists the defaults, because the binary encoding omits them."""
+    for field in structs.fields(record):
+        if not field.required:
+            yield f"default {record.__name__}.{field.name}: {default_of(field)!r}"
+
+
 def names_in(path: Path) -> Iterator[str]:
     module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
     for node in ast.walk(ast.parse(path.read_text("utf-8"))):
@@ -50,6 +59,7 @@ def names_in(path: Path) -> Iterator[str]:
                 yield from (f"{kind} {text}" for kind, it in STRINGS.items() if it.fullmatch(text))
             case ast.ClassDef(bases=[ast.Name("Record" | "Redacted"), *_]):
                 yield record_line(node)
+                yield from default_lines(getattr(import_module(module), node.name))
             case ast.ClassDef(body=body) if module.startswith("gateway."):
                 if any(
                     ast.unparse(it).startswith("name =")

@@ -6,7 +6,7 @@ import click
 from msgspec.structs import asdict
 
 from chain.errors import InvalidMessage
-from chain.genesis import PARAMETER_RANGES, check_parameters
+from chain.genesis import FIXED_PARAMETERS, PARAMETER_RANGES, check_parameters
 from cli.consortium.proposal import propose
 from cli.output import print_document, table
 from cli.session import Session, administrator_command, member_command
@@ -33,7 +33,10 @@ async def show(session: Session) -> None:
     rows += [
         ("rules_version", values["rules_version"], "-", "-", "see medlock consortium rules show"),
         ("state_buckets", values["state_buckets"], "-", "-", "never changes"),
-        ("research_opt_out", values["research_opt_out"], "-", "-", "never changes"),
+        *(
+            (name, values[name], "-", "-", f"never changes; if 1, {meaning}")
+            for name, meaning in FIXED_PARAMETERS.items()
+        ),
     ]
     ranges = {name: each._asdict() for name, each in PARAMETER_RANGES.items()}
     titles = ("parameter", "value", "lowest", "highest", "meaning")

@@ -2,13 +2,13 @@
 
 import click
 
+from chain.types import DAY_MS
 from cli.consortium.proposal import propose
 from cli.node.status import rules_summary
 from cli.options import timestamp
 from cli.output import print_document, table
 from cli.session import Session, administrator_command, member_command
 from ledger.schema.consortium import ACTIVATION_MS, ACTIVATION_MS_MAX, RulesActivate, RulesCancel
-from ledger.schema.policies import DAY_MS
 from ledger.versions import RULE_SETS
 from node.operator.errors import InvalidArgument
 

@@ -10,10 +10,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from chain.types import DAY_MS, HOUR_MS
 from cli.dev.sample_users import HOSPITAL, MANUFACTURER, OTHER
 from ledger.actions import Action
 from ledger.schema.goods import ProductRegister
-from ledger.schema.policies import DAY_MS, HOUR_MS
 from ledger.schema.stock import NoticePost
 from ledger.schema.supply_fields import Amount
 from testnet.goods import events, names

@@ -15,6 +15,7 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from chain.types import DAY_MS, HOUR_MS
 from cli.dev.sample_care import load_care
 from cli.dev.sample_stock import CASES, SCARCE, STOCK_PRODUCTS, offer, shortage, stock_events
 from cli.dev.sample_users import (
@@ -38,7 +39,6 @@ from ledger.ids import RANDOM_BYTES, device_of
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
-from ledger.schema.policies import DAY_MS, HOUR_MS
 from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
 from ledger.schema.supply_fields import Amount
 from testnet.creation import ADMINISTRATOR

@@ -169,7 +169,7 @@ def _parameter(text: str) -> tuple[str, int]:
     if int(number) == TESTNET_PARAMETERS.get(name):
         raise InvalidArgument(
             f"--parameter {text} is only for test networks",
-            why="this value lets a service create a patient's first keys without a privacy officer",
-            fix="choose a longer waiting period, or run medlock testnet up",
+            why="this value removes a safeguard against the takeover of a patient's keys",
+            fix="choose another value, or run medlock testnet up",
         )
     return name, int(number)

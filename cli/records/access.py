@@ -6,7 +6,7 @@ from typing import Any, Final
 import click
 
 from chain.document import to_document
-from chain.types import PrincipalKind
+from chain.types import DAY_MS, PrincipalKind
 from cli.arguments import PRINCIPAL_ID, hex_id, require
 from cli.options import (
     PURPOSES,
@@ -36,7 +36,6 @@ from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import AccessDecide, AccessDispute, AccessResolve, DisputeEntry
 from ledger.schema.fields import Effect, Outcome, Purpose
-from ledger.schema.policies import DAY_MS
 from node.operator.errors import InvalidArgument
 
 READERS: Final[dict[PrincipalKind, str]] = {

@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.text import check_text
+from chain.types import DAY_MS, HOUR_MS
 from cli.output import print_document
 from cli.session import Session, administrator_command, member_command
 from cli.supply.formatting import as_class, expiry_ms, print_goods, registered, scanned_product
@@ -21,7 +22,6 @@ from client.supply_text import format_expiry
 from client.wallets.wallet import recipient
 from client.writing import organization_recipient
 from ledger.schema.goods import LotAmend, PartyRegister, ProductRegister, RegisterAssign
-from ledger.schema.policies import DAY_MS, HOUR_MS
 from ledger.schema.supply_fields import AmendmentReason, ProductCode, ProductName
 from node.operator.errors import InvalidArgument
 

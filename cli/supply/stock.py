@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from chain.document import to_document
+from chain.types import DAY_MS
 from cli.output import column_table, format_time, one_line, print_document, table
 from cli.session import Session, member_command
 from cli.supply.capture import capture_file, default_options
@@ -20,7 +21,6 @@ from client import endpoints
 from client.epcis.capture import EVENT_EXISTS
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.steps import RETURNED, SURPLUS

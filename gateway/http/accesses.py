@@ -11,6 +11,7 @@ from typing import Final, Literal
 from aiohttp import web
 
 from chain.codec import Record
+from chain.types import DAY_MS
 from client.models.paging import Page
 from client.models.patients import ListedAccess, ListedChange
 from gateway.fhir.search.entry import Entry
@@ -21,7 +22,6 @@ from ledger.access import task_queries
 from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
-from ledger.schema.policies import DAY_MS
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
 from node.api.routes.privacy import ACCESS_FILTERS, PERIOD, access_page

@@ -96,7 +96,7 @@ class KeyGranter:
             for each in emergencies:
                 opened = patient_queries.emergency(state, each)
                 assert opened is not None, "the emergency that an access cites is missing"
-                if patient_queries.in_surge(state, opened):
+                if patient_queries.in_surge(opened):
                     recent[opened.organization] = max(
                         opened.recent, recent.get(opened.organization, 0)
                     )

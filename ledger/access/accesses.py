@@ -60,9 +60,10 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS
-from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
+STAFF_ACCESSES_MAX: Final = 1_000_000
+"""How many of its staff's latest reads each organization can list."""
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 """The grounds for access that let an organization read while the network has no quorum, and log the
 read later: it wrote the records, or it already has the keys for an emergency that it opened."""
@@ -211,7 +212,7 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
     number = 0 if known is None else known.count
     STAFF_ACCESS.put(request.state, request.author, number, entry=entry)
     STAFF_ACCESSES.put(request.state, request.author, entry=StaffAccessesEntry(number + 1))
-    last = number - policies(request.state).staff_accesses_max
+    last = number - STAFF_ACCESSES_MAX
     if last >= 0:
         STAFF_ACCESS.put(request.state, request.author, last, entry=None)
 

@@ -16,6 +16,7 @@ from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
     ACTIVE_CONSENTS,
+    ACTIVE_CONSENTS_MAX,
     CONSENT,
     ConsentEntry,
     ConsentGrant,
@@ -24,7 +25,6 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import ALWAYS, Period, StandingKey
 from ledger.schema.identity import OWNER, PRINCIPAL
-from ledger.schema.policies import policies
 from ledger.schema.record import CATEGORY, KEY_GRANT, KeyGrantEntry
 from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
@@ -200,7 +200,7 @@ def _list(request: Request, consent: bytes) -> None:
     patient, grantee, now_ms = owner_of(consent), grantee_of(consent), request.block.timestamp_ms
     key, listed = ACTIVE_CONSENTS.key(patient, grantee), _listed(request.state, patient, grantee)
     kept = [each for each, entry in listed.items() if now_ms < entry.remaining(now_ms).end_ms]
-    if len(kept) >= policies(request.state).active_consents_max:
+    if len(kept) >= ACTIVE_CONSENTS_MAX:
         raise Rejected("consent.too_many", "consent")
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
 

@@ -32,7 +32,6 @@ from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS, SUSPENSION
-from ledger.schema.policies import policies
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -395,9 +394,9 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """Returns True if the consortium's policy lets `member` read its own records about a patient in
+    """Returns True if the consortium lets `member` read its own records about a patient in
     order to treat them, even if the patient denies it access."""
-    return policies(state).duty_to_treat and treats_patients(state, member)
+    return parameters_in(state).duty_to_treat == 1 and treats_patients(state, member)
 
 
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:

@@ -28,9 +28,12 @@ from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request, is_blocked
 from ledger.schema.care import (
+    CLINICIAN_EMERGENCIES_MAX,
+    EMERGENCIES_MAX,
     EMERGENCY,
     EMERGENCY_LATEST,
     EMERGENCY_REVIEW,
+    EMERGENCY_SURGE_MS,
     EMERGENCY_UNREVIEWED,
     CaseEntry,
     EmergencyClose,
@@ -39,12 +42,11 @@ from ledger.schema.care import (
     EmergencyReview,
 )
 from ledger.schema.identity import BLOCKING, PRINCIPAL
-from ledger.schema.policies import EMERGENCIES_MAX, Policies, policies
 from ledger.state import EntryScanner
 
 
 def open_emergency(request: Request, action: EmergencyOpen) -> None:
-    """Starts break-glass access, which lasts as long as the consortium's policy specifies."""
+    """Starts break-glass access, which lasts as long as the parameter `emergency_ms` specifies."""
     if request.action_index > 0:
         # This limits a transaction to one emergency, and so to one patient.
         raise Rejected("emergency.not_first", "emergency")
@@ -55,7 +57,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     patient = owner_of(action.emergency)
     home = check_registered(request.state, patient, "emergency").organization
     summary = emergency_summary(patient)
-    rules, now_ms = policies(request.state), request.block.timestamp_ms
+    rules, now_ms = request.parameters, request.block.timestamp_ms
     if not set(action.categories) <= {summary} and not rules.emergency_beyond_summary:
         raise Rejected("emergency.beyond_summary", "categories")
     categories = action.categories or (summary,)
@@ -68,7 +70,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     entry = EmergencyEntry(
         request.member,
         reviewer_of(request.state, home, request.member),
-        _recent(request, rules, now_ms) + 1,
+        _recent(request, now_ms) + 1,
         request.sender,
         now_ms,
         now_ms + rules.emergency_ms,
@@ -113,18 +115,18 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
     return None
 
 
-def _recent(request: Request, rules: Policies, now_ms: int) -> int:
+def _recent(request: Request, now_ms: int) -> int:
     """Counts the unreviewed emergencies that the sender's organization opened in the last
-    `rules.emergency_surge_ms`. Rejects the action if the organization or the sender is at the limit
+    `EMERGENCY_SURGE_MS`. Rejects the action if the organization or the sender is at the limit
     for unreviewed emergencies."""
     cases = _unreviewed(request)
-    if sum(each.opened_by == request.sender for each in cases) >= rules.clinician_emergencies_max:
+    if sum(each.opened_by == request.sender for each in cases) >= CLINICIAN_EMERGENCIES_MAX:
         raise Rejected("emergency.share_used", "emergency")
     counted = sum(not _was_opener_blocked(request, each) for each in cases)
     # Without the second limit, an administrator could enroll and block clinicians indefinitely.
-    if counted >= rules.emergencies_max or len(cases) == EMERGENCIES_MAX:
+    if counted >= request.parameters.emergencies_max or len(cases) == EMERGENCIES_MAX:
         raise Rejected("emergency.too_many", "emergency")
-    return sum(now_ms - each.opened_ms < rules.emergency_surge_ms for each in cases)
+    return sum(now_ms - each.opened_ms < EMERGENCY_SURGE_MS for each in cases)
 
 
 def _unreviewed(request: Request) -> list[EmergencyEntry]:
@@ -159,7 +161,7 @@ def close(request: Request, action: EmergencyClose) -> None:
     if entry.opened_by != request.sender:
         # Limit this, because a colleague who must reopen an emergency uses up their own share.
         count = sum(it.closed_by == request.sender != it.opened_by for it in _unreviewed(request))
-        if 2 * count >= policies(request.state).clinician_emergencies_max:
+        if 2 * count >= CLINICIAN_EMERGENCIES_MAX:
             raise Rejected("emergency.closed_too_many", "emergency")
     closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
     _write(request, action.emergency, closed)

@@ -19,6 +19,7 @@ from ledger.schema.care import (
     CARE_PLAN,
     CARE_PLAN_VERSION,
     EMERGENCY,
+    EMERGENCY_SURGE,
     ERASURE,
     TOMBSTONE,
     AttestationEntry,
@@ -44,7 +45,6 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.person import MOVED
-from ledger.schema.policies import policies
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
@@ -219,9 +219,9 @@ def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
     return EMERGENCY.get(decoded(state), emergency)
 
 
-def in_surge(state: StateReader, entry: EmergencyEntry) -> bool:
+def in_surge(entry: EmergencyEntry) -> bool:
     """Returns True if this emergency access was part of an unusual surge at its organization."""
-    return entry.recent >= policies(decoded(state)).emergency_surge
+    return entry.recent >= EMERGENCY_SURGE
 
 
 def care_plan(state: StateReader, plan: bytes, version: int | None = None) -> CarePlanEntry | None:

@@ -14,7 +14,7 @@ from ledger.authority import is_organization_suspended
 from ledger.governance import amendments, decisions, departures, membership, organizations
 from ledger.governance.decisions import require_proposal
 from ledger.governance.rates import PROPOSALS
-from ledger.governance.voting import Count, among_votes_cast, count
+from ledger.governance.voting import PROPOSAL_MS, Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.consortium import (
@@ -42,7 +42,6 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.fields import ProposalStatus
 from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
-from ledger.schema.policies import voting_rules
 from ledger.schema.succession import ADMISSION, FORMER_MEMBER, GONE, AdmissionEntry, HandoverAccept
 from ledger.schema.table import Table
 from ledger.state import Overlay
@@ -55,7 +54,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
     if PROPOSAL.get(request.state, action.proposal) is not None:
         raise Rejected("proposal.exists", "proposal")
     _check_subject(request, action.subject, "subject")
-    rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
+    now_ms = request.block.timestamp_ms
     if count_votes(request.state, action.proposal, action.subject).status == "declined":
         raise Rejected("proposal.too_few_voters", "subject")
     PROPOSALS.charge(request, "proposal")
@@ -66,7 +65,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         member,
         request.sender,
         now_ms,
-        now_ms + rules.proposal_ms,
+        now_ms + PROPOSAL_MS,
         "open",
         None,
         decisions.count_decisions(request.state, action.subject),
@@ -100,11 +99,11 @@ def vote(request: Request, action: ProposalVote) -> None:
 def recount(request: Request, action: ProposalRecount) -> None:
     """Applies a proposal that has enough votes now, for example because a member was suspended."""
     entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
-    rules, is_open = voting_rules(request.state), entry.is_open(now_ms)
+    is_open = entry.is_open(now_ms)
     # Suspending absent members is enough to let all other proposals pass again. The deadline keeps
     # old votes from being used against a member long after they were cast.
     may_count_late = isinstance(entry.subject, OrganizationSuspend) and entry.is_open(
-        now_ms - rules.proposal_ms
+        now_ms - PROPOSAL_MS
     )
     if not (is_open or may_count_late):
         raise Rejected("proposal.ended", "proposal")
@@ -112,7 +111,7 @@ def recount(request: Request, action: ProposalRecount) -> None:
     ready = membership.count_ready(request, entry.subject, action.readiness)
     counted = count_votes(request.state, action.proposal, entry.subject)
     if not is_open:
-        counted = among_votes_cast(counted, len(_members(request.state)), rules)
+        counted = among_votes_cast(counted, len(_members(request.state)))
     if counted.status != "enacted":
         raise Rejected("proposal.undecided", "proposal")
     _decide(request, action.proposal, entry, "enacted", ready)
@@ -142,7 +141,7 @@ def _decide(
     now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
     if status == "enacted" and entry.status == "open" and successor is not None:
         departures.check_successor_agrees(request.state, proposal, successor)
-        expires_ms = now_ms + voting_rules(request.state).proposal_ms
+        expires_ms = now_ms + PROPOSAL_MS
         status, entry = "approved", replace(entry, expires_ms=expires_ms)
     elif status == "enacted":
         _apply(request, proposal, entry.subject, ready)
@@ -156,7 +155,7 @@ def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
     members = _members(state)
     cast = state.scan(VOTE.prefix_for(proposal), VOTE)
     votes = {key[-OWNER_BYTES:]: it.side for key, it in cast if not decisions.is_void(state, it)}
-    return count(members, _barred(state, subject, members), votes, voting_rules(state))
+    return count(members, _barred(state, subject, members), votes)
 
 
 def _members(state: Overlay) -> list[bytes]:

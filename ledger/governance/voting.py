@@ -1,10 +1,13 @@
 """Counts the votes on a proposal."""
 
 from collections.abc import Collection, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from chain.types import DAY_MS
 from ledger.schema.fields import ProposalStatus, Side
-from ledger.schema.policies import VotingRules
+
+PROPOSAL_MS: Final = 14 * DAY_MS
+"""How long a proposal stays open, in block time."""
 
 
 class Count(NamedTuple):
@@ -24,28 +27,25 @@ class Count(NamedTuple):
 
 
 def count(
-    members: Collection[bytes],
-    barred: Collection[bytes],
-    votes: Mapping[bytes, Side],
-    rules: VotingRules,
+    members: Collection[bytes], barred: Collection[bytes], votes: Mapping[bytes, Side]
 ) -> Count:
     """Tallies the `votes` of the `members` that are not `barred` from voting, and computes how many
-    must be in favor under the voting `rules`."""
+    must be in favor."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
-    needed = _needed(len(members), len(voters), rules)
+    needed = _needed(len(members), len(voters))
     return Count(len(voters), needed, sides.count("for"), sides.count("against"))
 
 
-def among_votes_cast(counted: Count, members: int, rules: VotingRules) -> Count:
+def among_votes_cast(counted: Count, members: int) -> Count:
     """Returns the tally `counted` without the members that did not vote, for an expired proposal to
-    suspend a member. Passing then takes the share of the cast votes that `rules` requires, and also
+    suspend a member. Passing then takes more than two thirds of the cast votes, and also
     a majority of `members`, the total number of members."""
     cast = counted.in_favor + counted.against
-    return counted._replace(voters=cast, needed=_needed(members, cast, rules))
+    return counted._replace(voters=cast, needed=_needed(members, cast))
 
 
-def _needed(members: int, voters: int, rules: VotingRules) -> int:
+def _needed(members: int, voters: int) -> int:
     # Suspended members and the member concerned count toward the majority, although they have no
     # vote. Otherwise a minority could take over by suspending the others one at a time.
-    return max(members // 2, voters * rules.numerator // rules.denominator) + 1
+    return max(members // 2, voters * 2 // 3) + 1

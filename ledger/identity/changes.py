@@ -10,8 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.genesis import TESTNET_PARAMETERS
-from chain.types import MILLISECONDS_MAX
+from chain.types import DAY_MS, MILLISECONDS_MAX
 from ledger.access.consents import copy_denials, denials
 from ledger.access.decision import Actor, is_suspended
 from ledger.authority import (
@@ -45,7 +44,6 @@ from ledger.schema.identity_change import (
     Signer,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate
-from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import EntryReader
 from ledger.succession import acting_for
@@ -62,7 +60,7 @@ def propose_keys(request: Request, action: PatientActivate | RecoveryOpen) -> No
     kind: ChangeKind = "first_keys" if isinstance(action, PatientActivate) else "recovery"
     # A test network's gateway creates demo wallets for the patients that it registers.
     is_demo = (
-        request.parameters.recovery_wait_ms == TESTNET_PARAMETERS["recovery_wait_ms"]
+        request.parameters.second_person_waived == 1
         and request.registered == owner_of(action.change)
         and request.principal.gateway
         and action.actor == request.sender

@@ -3,7 +3,7 @@
 from typing import Final
 
 from chain.errors import Rejected
-from ledger.authority import organization_of
+from ledger.authority import treats_patients
 from ledger.identity.principals import check_new
 from ledger.identity.proxies import check_registered
 from ledger.records.scopes import note_opening
@@ -16,13 +16,12 @@ from ledger.succession import acting_for
 PROPOSER_KINDS: Final = ("administrator", "clinician")
 """The kinds of staff who can propose an identity change."""
 REGISTRAR_KINDS: Final = (*PROPOSER_KINDS, "service")
-REGISTRAR_ROLES: Final = ("hospital", "clinic")
 FIRST_EPOCH: Final = 0
 
 
 def register(request: Request, action: PatientRegister) -> None:
     """Adds a patient and their first category, in which the registering organization can write."""
-    if organization_of(request.state, request.member).role not in REGISTRAR_ROLES:
+    if not treats_patients(request.state, request.member):
         raise Rejected("patient.not_registrar", "patient")
     check_new(request.state, action.patient, "patient")
     entry = PrincipalEntry(request.principal.organization, "patient", (), None)

@@ -35,7 +35,6 @@ from ledger.schema.care import (
     Walk,
 )
 from ledger.schema.fields import Categories
-from ledger.schema.policies import policies
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -145,7 +144,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
         close(request, owner_of(erasure), entry.category, erased=True)
     else:
         ERASED_RECORD.put(request.state, entry.record, entry=TombstoneEntry(erasure))
-    retained = policies(request.state).retention_ms > 0
+    retained = request.parameters.retention_ms > 0
     return _advance(request, entry, "examining" if retained else "erasing", START)
 
 
@@ -171,7 +170,7 @@ def _is_retained(request: Request, found: Found) -> bool:
     record = found.entry
     if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
         return False
-    kept_until_ms = record.timestamp_ms + policies(request.state).retention_ms
+    kept_until_ms = record.timestamp_ms + request.parameters.retention_ms
     return request.block.timestamp_ms < kept_until_ms
 
 

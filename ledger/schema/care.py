@@ -6,16 +6,33 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
+from chain.types import (
+    HOUR_MS,
+    CategoryId,
+    Hash,
+    MemberId,
+    Milliseconds,
+    PrincipalId,
+    RecordId,
+    Unsigned,
+)
 from ledger.schema.fields import Answer, CaseId, Categories, ItemId, Outcome, Reference, Version
 from ledger.schema.table import Table, binary, uint32, uint64
 
+EMERGENCIES_MAX: Final = 200
+"""A hard limit on one organization's unreviewed emergencies. Unlike the parameter
+`emergencies_max`, it also counts those of clinicians whose keys have since been blocked."""
+CLINICIAN_EMERGENCIES_MAX: Final = 10
+EMERGENCY_SURGE: Final = 10
+"""How many of an organization's emergencies within `EMERGENCY_SURGE_MS` raise an alert."""
+EMERGENCY_SURGE_MS: Final = HOUR_MS
+
 
 class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
-    """Starts break-glass access for the duration that the policy allows.
+    """Starts break-glass access for the duration that `emergency_ms` sets.
 
     `note` is the sealed reason. Without `categories`, access covers the emergency summary; other
-    categories require a policy that allows them.
+    categories require the parameter `emergency_beyond_summary`.
 
     Sender: a clinician of an organization that treats patients.
     """
@@ -29,7 +46,7 @@ class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
     Sender: a clinician of the organization that opened it. A clinician may close only a limited
-    number of colleagues' emergencies: half the policy `clinician_emergencies_max`. Reviewed
+    number of colleagues' emergencies: half of `CLINICIAN_EMERGENCIES_MAX`. Reviewed
     emergencies do not count toward this limit.
     """
 
@@ -169,7 +186,7 @@ class EmergencyEntry(Record, frozen=True):
 
     `reviewer` is the patient's hospital, or None if that hospital opened the emergency and another
     organization must review it. The review is due at `review_by_ms`. `recent` counts the
-    organization's unreviewed emergencies within the period set by the policy `emergency_surge_ms`,
+    organization's unreviewed emergencies within the period set by `EMERGENCY_SURGE_MS`,
     including this one.
     """
 

@@ -203,8 +203,8 @@ ConsentAction: TypeAlias = (
 )
 
 
-ACTIVE_CONSENTS_MAX: Final = 256
-"""The highest limit that a consortium can set on a patient's active consents for one grantee."""
+ACTIVE_CONSENTS_MAX: Final = 64
+"""The limit on a patient's active consents for one grantee."""
 
 
 class AppointmentEntry(Record, frozen=True):

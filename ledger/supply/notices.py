@@ -4,10 +4,10 @@ from itertools import islice
 from typing import Final
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.authority import is_regulator
 from ledger.request import Request
 from ledger.schema.goods import LOT, STOCKED
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import BLOCKED, NOTICE, NOTICE_DAYS_MAX, NoticeEntry, NoticePost
 from ledger.supply.custody import holds_of_class, origin_at, product_of
 from ledger.supply.naming import is_lot, is_product

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from chain.types import DAY_MS
 from ledger.schema.goods import STOCKED, HoldingEntry
-from ledger.schema.policies import DAY_MS
 from ledger.schema.quality import RECALL
 from ledger.schema.stock import BLOCKED, USAGE, USAGE_DAYS, BlockedEntry, UsageEntry
 from ledger.state import EntryReader, Overlay

@@ -15,9 +15,14 @@ from typing import Final
 from chain.keys import ED25519, ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey
 from ledger.access.decision import Actor, Target, decide
 from ledger.ids import new_consent_id, organization_owner
-from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
+from ledger.schema.consent import (
+    ACTIVE_CONSENTS,
+    ACTIVE_CONSENTS_MAX,
+    CONSENT,
+    ConsentEntry,
+    ConsentsEntry,
+)
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
-from ledger.schema.policies import Policies
 from ledger.state import DecodedState
 from storage.leveldb import LevelKeyValues
 from storage.protocols import KeyValueReader
@@ -62,7 +67,7 @@ def decision_ms() -> float:
 
 
 def _entries() -> dict[bytes, bytes]:
-    active = Policies().active_consents_max
+    active = ACTIVE_CONSENTS_MAX
     reader = PrincipalEntry(
         _HOSPITAL,
         "clinician",

@@ -10,9 +10,9 @@ from typing import Final
 import msgspec
 
 from chain.document import to_document
+from chain.types import DAY_MS
 from client.models.stock import StockList, StockRow
 from ledger.schema.goods import LOT, PRODUCT, STOCKED, History, HoldingEntry, LotEntry, ProductEntry
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import USAGE, USAGE_DAYS, UsageEntry
 from ledger.supply.usage import PIECE
 from node.api.routes.stock_list import stock_list

@@ -193,3 +193,61 @@ def test_errors_never_echo_the_input(value: object) -> None:
     refused = decode_error(bytes([FORMAT_VERSION]) + msgpack.packb(value))
     assert "MARISOL" not in f"{refused} {refused.cause} {refused.field}"
     assert refused.cause
+
+
+class GrownLeaf(Leaf, frozen=True, tag="leaf"):
+    size: int = 100_000
+    mark: int | bool = 0
+    tags: tuple[str, ...] = ()
+
+
+class Settings(Record, frozen=True, array_like=False):
+    width: int = 1
+    depth: int = 2
+
+
+class GrownBranch(Record, frozen=True, tag="branch"):
+    leaves: tuple[GrownLeaf | None, ...]
+    settings: Settings = Settings()
+
+
+GROWN = Codec[GrownBranch](GrownBranch, name="tree", bytes_max=1_000)
+
+
+def test_appended_fields_leave_the_encoding_unchanged() -> None:
+    raw = CODEC.encode(TREE)
+    assert GROWN.encode(GROWN.decode(raw)) == raw
+
+
+@pytest.mark.parametrize(
+    ("fields", "written"),
+    [
+        ({"size": int("100000"), "tags": []}, []),
+        ({"size": 0}, [0]),
+        ({"mark": False}, [100_000, False]),
+        ({"tags": ("a",)}, [100_000, 0, ["a"]]),
+    ],
+)
+def test_a_default_is_recognized_by_its_encoding(fields: dict, written: list) -> None:
+    raw = GROWN.encode_checked(GrownBranch((GrownLeaf(1, (), **fields), None)))
+    assert raw[1:] == msgpack.packb(["branch", [["leaf", 1, [], *written], None]])
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ([[["leaf", 1, [], 100_000]]], "default value"),
+        ([[["leaf", 1, [], 5, 0]]], "default value"),
+        ([[], {}], "default value"),
+        ([[], {"depth": 2, "width": 5}], "default value"),
+        ([[], {"width": 5, "depth": 5}], "sorted"),
+        ([[], {"color": 5}], "unknown name"),
+        ([[["leaf", 1, [], 5, 5, [], None]]], "unknown trailing field"),
+        ([[], {"width": 5}, 0], "unknown trailing field"),
+    ],
+)
+def test_rejects_explicit_defaults_and_unknown_fields(fields: list, reason: str) -> None:
+    raw = b"\x01" + msgpack.packb(["branch", *fields])
+    with pytest.raises(InvalidMessage, match=reason):
+        GROWN.decode(raw)
+    assert GROWN.decode_all([raw]) is None

@@ -5,6 +5,8 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from itertools import count
 
+from msgspec.structs import replace
+
 from chain.block import Result
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import SigningKey
@@ -25,10 +27,15 @@ from ledger.genesis import genesis_writes
 from ledger.ids import new_record_id, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
-from ledger.schema.identity import PARAMETERS, SUSPENSION, PatientRegister, SuspensionEntry
+from ledger.schema.identity import (
+    ORGANIZATION,
+    PARAMETERS,
+    SUSPENSION,
+    PatientRegister,
+    SuspensionEntry,
+)
 from ledger.schema.identity_change import ChangeStep, IdentityApprove, PatientJoin
 from ledger.schema.person import PatientMerge, PatientSeparate
-from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.versions import RULE_SETS
@@ -217,9 +224,16 @@ class Harness:
         self.height, self.timestamp_ms = block.height, block.timestamp_ms
         return execution
 
-    def set_policies(self, policies: Policies) -> None:
-        """Writes the policies directly to the state."""
-        self.state.entries[POLICIES.key()] = POLICIES.encode(policies)
+    def set_parameters(self, **values: int) -> None:
+        """Writes parameters directly to the state, even outside their ranges."""
+        self.parameters = replace(self.parameters, **values)
+        self.state.entries[PARAMETERS.key()] = PARAMETERS.encode(self.parameters)
+
+    def set_role(self, member: str, role: str) -> None:
+        """Writes a member's role directly to the state."""
+        name = ORGANIZATION.key(member)
+        entry = ORGANIZATION.decode(self.state.entries[name])
+        self.state.entries[name] = ORGANIZATION.encode(replace(entry, role=role))
 
     def suspend(self, subject: bytes) -> None:
         """Suspends a principal, or an organization by its owner id, as a vote would."""

@@ -7,6 +7,7 @@ from typing import Any, Final, get_args
 from msgspec.structs import replace
 
 from chain.card import CARD_PRINCIPALS_MAX, Card
+from chain.genesis import Parameters
 from chain.transaction import APPROVALS_MAX
 from client import endpoints
 from client.wallets.wallet import new_wallet
@@ -14,12 +15,12 @@ from ledger.actions import Action
 from ledger.governance.rates import PROPOSALS
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema import care, consent
+from ledger.schema.consent import ACTIVE_CONSENTS_MAX
 from ledger.schema.consortium import OrganizationRemove, ProposalOpen
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, CATEGORIES_MAX, Period, Purpose
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.identity_change import IdentityComplete
 from ledger.schema.person import LINKS_MAX
-from ledger.schema.policies import Policies
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.schema.succession import HANDOVER_KEYS_MAX, LOSS_MAX, KeyRange
 from tests.ledger import consent_harness as build
@@ -45,9 +46,8 @@ from tests.support.randomness import rng
 
 HOME, CLINIC = "hospital", "c" * 32
 AUTHOR, READER = organization_owner(HOME), f"{CLINIC} 1"
-POLICIES: Final = Policies()
 DUPLICATES: Final = [f"duplicate {each}" for each in range(LINKS_MAX)]
-OTHERS: Final = [f"other {each}" for each in range(POLICIES.emergencies_max - 1)]
+OTHERS: Final = [f"other {each}" for each in range(Parameters().emergencies_max - 1)]
 CATEGORIES: Final = [GENERAL, *(person(f"{each}") for each in range(ACCESSED_RECORDS_MAX - 1))]
 RECORDS: Final = [record_of("anna", each.hex()) for each in CATEGORIES]
 SCOPE: Final = CATEGORIES[:CATEGORIES_MAX]
@@ -135,7 +135,7 @@ class LargeCare:
     def _fill_consents(self) -> None:
         """Gives each merged id the most denials, all of which one access decision considers."""
         nurse, grantees = f"{HOME}-nurse", (organization_owner(CLINIC), person(READER))
-        numbers, ever = range(1, POLICIES.active_consents_max), Period(0, 2**47)
+        numbers, ever = range(1, ACTIVE_CONSENTS_MAX), Period(0, 2**47)
         for name in ("anna", *DUPLICATES):
             ids = [
                 new_consent_id(person(name), it, person(f"{n}"))

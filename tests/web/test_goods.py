@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Locator, Page, Playwright, expect
 
+from chain.types import DAY_MS
 from cli.dev.sample_stock import CASES, SCARCE
 from cli.dev.samples import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
-from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import PRODUCT_NAME_MAX
 from testnet.goods import events
 from testnet.goods import names as goods

@@ -56,7 +56,10 @@ export const SECTIONS = {
     kinds: ["auditor", "administrator"],
     pages: {
       todo: { roles: ["hospital", "clinic", "regulator"] },
-      accesses: { kinds: ["auditor"], roles: ["hospital", "clinic", "pharmacy", "payer"] },
+      accesses: {
+        kinds: ["auditor"],
+        roles: ["hospital", "clinic", "pharmacy", "payer", "laboratory", "research"],
+      },
       proof: {},
       report: { kinds: ["auditor"] },
     },

@@ -33,7 +33,7 @@ from ledger.supply.events import (
     undoing,
     vouching,
 )
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.steps import rule_of
 from ledger.supply.quality.cold_chain import measure
@@ -64,7 +64,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
     _check_new(context)
     # A wrong clock on a ward must not hide a patient from recalls.
     may_be_misdated = not action.binding and rule.who == "dispenser"
-    if action.event_time_ms > context.now_ms + context.policies.future_ms and not may_be_misdated:
+    if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")
     try:
         reversed_event = _take(context)

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.types import MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
@@ -22,7 +23,6 @@ from ledger.schema.goods import (
     NumberEntry,
     SupplyCapture,
 )
-from ledger.schema.policies import SupplyPolicies, supply_policies
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -52,6 +52,8 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
 from ledger.supply.tallies import Tally
 
+FUTURE_MS: Final = 10 * MINUTE_MS
+"""How far ahead of block time an event or a sensor reading may be dated."""
 PACKING: Final = ("pack", "unpack", "attach", "detach")
 EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
@@ -71,7 +73,6 @@ class EventContext:
         "now_ms",
         "number",
         "organization",
-        "policies",
         "request",
         "rule",
         "shipment",
@@ -91,7 +92,6 @@ class EventContext:
         self.rule = rule
         self.number = number
         self.now_ms = request.block.timestamp_ms
-        self.policies: SupplyPolicies = supply_policies(request.state)
         self.moves = Moves()
         verdict = verdict_of(action)
         self.verdict = None if action.vouched and verdict == "release" else verdict

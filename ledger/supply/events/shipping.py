@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.schema.goods import (
     SHIPMENT,
     SHIPMENT_DUE,
@@ -21,7 +22,6 @@ from ledger.schema.goods import (
     ShipmentEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.succession import check_not_former
@@ -31,6 +31,8 @@ from ledger.supply.events.finishing import finish_all
 from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
+TRANSIT_MS: Final = 7 * DAY_MS
+"""The time after which a shipment without a due date is overdue."""
 DUE_MS_MAX: Final = 366 * DAY_MS
 """How far ahead a sender can set the due time, so that lost goods raise an alert in the end."""
 
@@ -71,7 +73,7 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
     context.check_lots(len(contents))
     due_ms = context.action.due_ms
     if due_ms is None:
-        due_ms = context.now_ms + context.policies.transit_ms
+        due_ms = context.now_ms + TRANSIT_MS
     elif due_ms > context.now_ms + DUE_MS_MAX:
         raise Rejected("supply.due_too_late", "due_ms")
     shipment = ShipmentEntry(

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, EventEntry
 from ledger.supply.dispensings import remove_dispensing
 from ledger.supply.events.attaching import attach, detach_devices
@@ -32,6 +33,8 @@ from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.transforming import reverse_transformation
 from ledger.supply.histories import latest
 
+UNDO_MS: Final = 30 * DAY_MS
+"""How long an event can be reversed, in block time."""
 EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
 """An event that moved or changed items can be reversed only if it is among this many latest events
 of each of those items."""
@@ -78,7 +81,7 @@ def _check(context: EventContext, entry: EventEntry) -> None:
         raise Rejected("supply.no_tag", "tag")
     if entry.facts != facts_of(context.action):
         raise Rejected("supply.declaration_differs", "event")
-    if context.now_ms > entry.recorded_ms + context.policies.undo_ms:
+    if context.now_ms > entry.recorded_ms + UNDO_MS:
         raise Rejected("supply.undo_too_late", "event")
 
 

@@ -19,7 +19,7 @@ from ledger.schema.quality import ExcursionEntry
 from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
-from ledger.supply.events.event_context import EventContext, is_empty
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_empty
 from ledger.supply.naming import names_in
 from ledger.supply.quality.holds import place_excursion
 
@@ -44,7 +44,7 @@ def measure(context: EventContext) -> None:
         if not around:
             around = _around(context)
         field = f"readings[{index}]"
-        if reading.to_ms > context.now_ms + context.policies.future_ms:
+        if reading.to_ms > context.now_ms + FUTURE_MS:
             raise Rejected("supply.future_event", f"{field}.to_ms")
         device = reading.device
         attached = None if device is None else ATTACHED_DEVICE.get(context.state, device)

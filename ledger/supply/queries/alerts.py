@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from chain.types import DAY_MS
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
@@ -22,7 +23,6 @@ from ledger.schema.goods import (
     SHIPMENT_TO,
     TAKEN_IN,
 )
-from ledger.schema.policies import DAY_MS
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     EXCURSION,

@@ -179,7 +179,7 @@ def _patient_alerts(
         if isinstance(action, EmergencyOpen):
             opened = emergency(state, subject)
             assert opened is not None, "a committed emergency is missing from the state"
-            if in_surge(state, opened):
+            if in_surge(opened):
                 yield PatientAlert(SURGE, patient, subject)
 
 

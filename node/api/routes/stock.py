@@ -3,11 +3,11 @@
 from itertools import islice
 from typing import Final
 
+from chain.types import DAY_MS
 from client import endpoints
 from client.models.paging import Page
 from client.models.stock import GroupStock, Notice, StockList
 from ledger import queries
-from ledger.schema.policies import DAY_MS
 from ledger.state import decoded
 from node.api.auth.access import COMMON_DATA
 from node.api.routes.stock_list import expiring, group_of, notices, stock_list

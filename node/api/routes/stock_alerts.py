@@ -3,8 +3,8 @@
 from functools import cache, partial
 from typing import Final
 
+from chain.types import DAY_MS
 from client.models.stock import Notice, StockRow
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import USAGE
 from ledger.supply.naming import product_name
 from ledger.supply.queries.alerts import Found, SupplyAlert, SupplyAlertKind, View

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple, TypeAlias, get_args
 
 from msgspec.structs import replace
 
+from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
 from ledger.schema.goods import LOT, PRODUCT, STOCKED, ProductEntry
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import BLOCKED, GROUPED, NOTICE, USAGE, NoticeKind, UsageEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded

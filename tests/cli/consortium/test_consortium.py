@@ -22,6 +22,7 @@ from chain.genesis import Genesis, NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
+from chain.types import DAY_MS
 from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
@@ -32,7 +33,6 @@ from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationRekey
-from ledger.schema.policies import DAY_MS
 from node.api.auth.access import SCOPES_OF_KIND, Scope
 from node.operator.directory import read_card
 from tests.cli.member_commands import (

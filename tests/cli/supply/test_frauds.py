@@ -3,7 +3,7 @@
 import json
 import time
 
-from ledger.schema.policies import HOUR_MS
+from chain.types import HOUR_MS
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
 

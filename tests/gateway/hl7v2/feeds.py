@@ -8,6 +8,7 @@ from pathlib import Path
 from shutil import rmtree
 from typing import Any
 
+from chain.types import DAY_MS
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.message import Rejected, parse
@@ -17,7 +18,6 @@ from ledger.access.decision import is_restricted
 from ledger.identity.persons import survivor
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACCESS
-from ledger.schema.policies import DAY_MS
 from ledger.schema.record import RECORD
 from ledger.state import DecodedState, decoded
 from node.operator.hl7_senders import Sender

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from chain.types import DAY_MS
 from client.wallets.wallet import card, new_wallet
 from gateway.fhir.identity import instant
-from ledger.schema.policies import DAY_MS
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from tests.gateway.http.harness import Harness, Hospital, patient, transaction
 from tests.support.randomness import random_bytes

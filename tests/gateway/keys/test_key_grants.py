@@ -8,9 +8,8 @@ from client.builder import ProxyScope
 from client.wallets.wallet import card, new_wallet, recipient
 from gateway.core.follower import BlockReader
 from ledger.access.accesses import REPEAT_MS
-from ledger.schema.care import EmergencyClose, EmergencyOpen
+from ledger.schema.care import EMERGENCY_SURGE, EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.policies import Policies
 from node.backend import Busy
 from tests.gateway.following import Consumers, epochs, granted_keys, log
 from tests.gateway.harness import DAY_MS, Harness
@@ -209,12 +208,12 @@ async def test_emergency_surge_is_logged_before_the_next_grant(
     harness = consumers.harness
     await harness.register(TEXT)
     summary = await harness.open_summary()
-    for count in range(1, Policies().emergency_surge + 1):
+    for count in range(1, EMERGENCY_SURGE + 1):
         builder = harness.builder(harness.b.clinician)
         note = builder.note("unconscious", harness.anna.principal, (recipient(harness.anna),))
         emergency = builder.open_emergency(harness.anna.principal, note)
         assert (await harness.finish(builder)).ok
-        if count < Policies().emergency_surge:
+        if count < EMERGENCY_SURGE:
             assert (await harness.submit(harness.b.clinician, EmergencyClose(emergency))).ok
     async with consumers.following():
         await log(harness, harness.b, emergency, key=summary, basis="emergency", purpose="ETREAT")

@@ -356,7 +356,6 @@ READ_AS_THEY_ARE = (
     b"active-consents/",
     b"emergency-latest/",
     b"patient-links/",
-    b"policies",
     b"tombstone/",
 )
 

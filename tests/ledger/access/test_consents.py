@@ -10,7 +10,6 @@ from ledger.access import patient_queries as queries
 from ledger.ids import new_consent_id
 from ledger.schema.consent import ACCESS_REQUEST, CONSENT, AccessDecide
 from ledger.schema.fields import Effect, Period, StandingKey
-from ledger.schema.policies import Policies
 from ledger.schema.record import SCOPED_CATEGORIES_MAX, RecordAmend, RecordPut, RecordRetract
 from tests.ledger.consent_harness import (
     ANNA,
@@ -338,9 +337,9 @@ def test_consent_is_granted_once_and_revoked_once(harness: Harness) -> None:
 
 
 def test_active_consents_are_bounded_and_ended_ones_free_slots(
-    harness: Harness,
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    harness.set_policies(Policies(active_consents_max=2))
+    monkeypatch.setattr("ledger.access.consents.ACTIVE_CONSENTS_MAX", 2)
     until_ms = harness.next_block.timestamp_ms + 5_000
     one, two, three = (consent_of("anna", "hospital-b", name) for name in ("1", "2", "3"))
     assert harness.submit("anna", grant(one), grant(two, until_ms=until_ms)) == OK

@@ -11,9 +11,9 @@ from ledger.access import patient_queries as queries
 from ledger.access.consents import overriding
 from ledger.access.decision import exemptions
 from ledger.ids import new_consent_id, organization_owner
+from ledger.schema.consent import ACTIVE_CONSENTS_MAX
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import PARAMETERS
-from ledger.schema.policies import Policies
 from ledger.schema.record import RecordPut
 from ledger.state import decoded
 from tests.ledger.consent_harness import (
@@ -79,9 +79,10 @@ def test_denied_hospital_can_read_only_for_treatment(harness: Harness) -> None:
 @pytest.mark.guarantee("P8", "C20")
 def test_denied_hospital_reads_nothing_without_duty_to_treat(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE, "deny"))
-    harness.set_policies(Policies(duty_to_treat=False))
+    harness.set_parameters(duty_to_treat=0)
     assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
-    harness.set_policies(Policies(treating_roles=("clinic",)))
+    harness.set_parameters(duty_to_treat=1)
+    harness.set_role("hospital-a", "laboratory")
     assert not any(may(harness, "doctor-a", each) for each in PURPOSES)
 
 
@@ -108,7 +109,7 @@ def test_denial_for_a_period_leaves_other_records_readable(harness: Harness) -> 
 def test_lists_the_exact_exemptions_from_a_denial(
     harness: Harness, grantee: str, purposes: tuple[Purpose, ...], duty_to_treat: bool
 ) -> None:
-    harness.set_policies(Policies(duty_to_treat=duty_to_treat))
+    harness.set_parameters(duty_to_treat=int(duty_to_treat))
     theirs = record_of("anna", "theirs")
     assert harness.submit("gateway-b", opening(ANNA), put(theirs, "theirs")) == OK
     denial = consent_of("anna", grantee)
@@ -232,7 +233,7 @@ def test_denial_keeps_other_permissions_and_names_those_that_win(
 
 
 def test_denial_makes_room_in_a_full_list_of_permissions(harness: Harness) -> None:
-    for number in range(Policies().active_consents_max):
+    for number in range(ACTIVE_CONSENTS_MAX):
         permission = grant(consent_of("anna", "hospital-b", str(number)), **NARROW)
         assert harness.submit("anna", permission) == OK
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b"), "deny")) == OK

@@ -4,11 +4,11 @@ organization (invariant 5 of docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
+from chain.types import DAY_MS, HOUR_MS
 from ledger.access import emergencies
 from ledger.access import patient_queries as queries
 from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
 from ledger.schema.identity import KeyRotate, PrincipalEnroll
-from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
 from tests.ledger.consent_harness import (
     ANNA,
     IMAGING,
@@ -123,13 +123,13 @@ def test_only_clinicians_open_emergencies_for_registered_patients(harness: Harne
     assert harness.submit("doctor-b", emergency("crash")).code == "access.reader_suspended"
 
 
-def test_access_beyond_the_summary_requires_a_policy(harness: Harness) -> None:
+def test_access_beyond_the_summary_requires_a_parameter(harness: Harness) -> None:
     wide = emergency("crash", categories=[GENERAL, SUMMARY])
     assert harness.submit("doctor-b", wide) == Result(
         "emergency.beyond_summary", "actions[0].categories"
     )
     assert harness.submit("doctor-b", emergency("summary", categories=[SUMMARY])) == OK
-    harness.set_policies(Policies(emergency_beyond_summary=True))
+    harness.set_parameters(emergency_beyond_summary=1)
     harness.pass_time(4 * HOUR_MS)
     assert harness.submit("doctor-b", wide) == OK
     assert decision(harness, "doctor-b", everything(), "ETREAT").permit
@@ -156,7 +156,11 @@ def test_only_treating_organizations_open_emergencies(harness: Harness, role: st
     assert harness.submit(admin, enrollment, approvals=approvals) == OK
     rejection = Result("emergency.not_treating", "actions[0].emergency")
     assert harness.submit("curious", emergency("crash")) == rejection
-    harness.set_policies(Policies(treating_roles=("wholesaler", "regulator")))
+    harness.set_role(role, "laboratory")
+    assert harness.submit("curious", emergency("crash")) == rejection
+    harness.set_role(role, "research")
+    assert harness.submit("curious", emergency("crash")) == rejection
+    harness.set_role(role, "clinic")
     assert harness.submit("curious", emergency("crash")) == OK
 
 
@@ -172,7 +176,7 @@ def test_one_emergency_per_transaction(harness: Harness) -> None:
 
 @pytest.mark.guarantee("P40")
 def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
-    harness.set_policies(Policies(emergencies_max=2))
+    harness.set_parameters(emergencies_max=2)
     for patient in ("ben", "carl"):
         harness.register(patient)
     assert harness.submit("doctor-b", emergency("crash")) == OK
@@ -222,7 +226,7 @@ def test_closing_a_colleagues_emergencies_cannot_use_up_their_share(harness: Har
 
 @pytest.mark.guarantee("P40")
 def test_only_blocking_a_clinician_frees_the_hospitals_limit(harness: Harness) -> None:
-    harness.set_policies(Policies(emergencies_max=2))
+    harness.set_parameters(emergencies_max=2)
     doctor = person("doctor-b")
     assert open_many(harness, "doctor-b", 2) == ["ok", "ok"]
     own = KeyRotate(doctor, key("own").public, None, 0)
@@ -259,7 +263,7 @@ def test_emergency_records_the_recent_count(harness: Harness) -> None:
 
 def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> None:
     """Hospital B cannot review its own emergency, so the missing review does not block it."""
-    harness.set_policies(Policies(emergency_ms=HOUR_MS, emergency_review_ms=DAY_MS))
+    harness.set_parameters(emergency_ms=HOUR_MS, emergency_review_ms=DAY_MS)
     harness.register("ben")
     harness.submit("doctor-b", emergency("crash"))
     entry = queries.emergency(harness.state, CRASH)

@@ -7,12 +7,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from chain.genesis import Parameters
 from ledger.access import patient_queries as queries
 from ledger.access import task_queries
 from ledger.ids import emergency_summary, organization_owner
 from ledger.queries import principal
 from ledger.schema.care import EmergencyClose, EmergencyReview
-from ledger.schema.policies import Policies
 from tests.ledger.consent_harness import access, case_of, decision, emergency, everything
 from tests.ledger.harness import BLOCK_MS, GENERAL, Harness, opening, person
 
@@ -21,7 +21,7 @@ PATIENTS = {"anna": "hospital-a", "ben": "hospital-b"}
 HOSPITALS = {"doctor-a": "hospital-a", "doctor-b": "hospital-b", "nurse-b": "hospital-b"}
 OFFICERS = {"auditor-a": "hospital-a", "auditor-b": "hospital-b", "auditor-r": "regulator"}
 OTHERS = ("admin-b", "gateway-b", "anna")
-POLICIES = Policies(emergency_ms=5 * BLOCK_MS, emergency_review_ms=10 * BLOCK_MS, emergencies_max=3)
+LIMITS = Parameters(emergency_ms=5 * BLOCK_MS, emergency_review_ms=10 * BLOCK_MS, emergencies_max=3)
 
 
 @dataclass
@@ -50,19 +50,19 @@ class Emergencies(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.harness = Harness()
+        self.harness = Harness(LIMITS)
         self.model = Model()
         self.count = 0
 
     @initialize()
     def begin(self) -> None:
         # The author must be a third member, and only one that treats patients can write freely.
-        self.harness.set_policies(Policies(treating_roles=("hospital", "wholesaler")))
+        self.harness.set_role("wholesaler", "clinic")
         for patient, hospital in PATIENTS.items():
             self.harness.register(patient, f"gateway-{hospital[-1]}")
             summary = emergency_summary(person(patient))
             assert self.harness.submit("gateway-w", opening(person(patient), summary)).ok
-        self.harness.set_policies(POLICIES)
+        self.harness.set_role("wholesaler", "wholesaler")
 
     @property
     def now(self) -> int:
@@ -85,7 +85,7 @@ class Emergencies(RuleBasedStateMachine):
         now, hospital = self.now, HOSPITALS.get(sender, "")
         waiting = [each for each in self.model.emergencies if not each.reviewed]
         overdue = any(each.owed_by == hospital and each.review_by_ms < now for each in waiting)
-        room = sum(each.hospital == hospital for each in waiting) < POLICIES.emergencies_max
+        room = sum(each.hospital == hospital for each in waiting) < LIMITS.emergencies_max
         allowed = (
             sender in HOSPITALS
             and not overdue
@@ -97,8 +97,8 @@ class Emergencies(RuleBasedStateMachine):
         action = emergency(str(self.count), patient, categories)
         assert self.harness.submit(sender, action).ok == bool(allowed)
         if allowed:
-            ends_ms = now + POLICIES.emergency_ms
-            deadline = ends_ms + POLICIES.emergency_review_ms
+            ends_ms = now + LIMITS.emergency_ms
+            deadline = ends_ms + LIMITS.emergency_review_ms
             self.model.emergencies.append(
                 Emergency(case_of(patient, str(self.count)), patient, hospital, ends_ms, deadline)
             )

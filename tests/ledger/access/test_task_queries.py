@@ -3,12 +3,12 @@
 import pytest
 
 from chain.block import OK
+from chain.types import DAY_MS
 from ledger.access import task_queries as tasks
 from ledger.access.cases import cases_of
 from ledger.ids import logged_ms
 from ledger.schema.care import EmergencyClose, EmergencyReview, ErasureApprove, ErasureRequest
 from ledger.schema.consent import AccessDispute, AccessResolve
-from ledger.schema.policies import DAY_MS, Policies
 from tests.ledger.consent_harness import access, case_of, emergency, grant, logged
 from tests.ledger.consent_harness import consent_of as consent
 from tests.ledger.harness import BLOCK_MS, Harness, person, put, record_of
@@ -132,8 +132,10 @@ def test_filters_staff_accesses_by_person_and_time(harness: Harness) -> None:
     assert tasks.staff_accesses(harness.state, "wholesaler", 9) == ((), None)
 
 
-def test_staff_access_list_drops_the_oldest(harness: Harness) -> None:
-    harness.set_policies(Policies(staff_accesses_max=3))
+def test_staff_access_list_drops_the_oldest(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.access.accesses.STAFF_ACCESSES_MAX", 3)
     made = [read(harness, "anna") for _ in range(5)]
     page = tasks.staff_accesses(harness.state, "hospital-b", 9)
     assert [at for at, _ in page.accesses] == made[2:]

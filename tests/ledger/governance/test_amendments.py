@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
-from chain.genesis import PARAMETER_RANGES, Parameters, check_genesis
+from chain.genesis import FIXED_PARAMETERS, PARAMETER_RANGES, Parameters, check_genesis
+from chain.types import DAY_MS
 from chain.validators import VALIDATORS_MAX
 from ledger import queries
 from ledger.execute import execute
 from ledger.prepare import prepare, prepare_again
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen
 from ledger.schema.identity import PrincipalEnroll
-from ledger.schema.policies import DAY_MS
 from ledger.state import decoded
 from tests.ledger.governance_harness import (
     activation,
@@ -88,7 +88,7 @@ class TestParameters:
 
     def test_each_parameter_has_a_range_or_is_fixed(self, harness: Harness) -> None:
         fixed = set(Parameters.__struct_fields__) - set(PARAMETER_RANGES)
-        assert fixed == {"state_buckets", "rules_version", "research_opt_out"}
+        assert fixed == {"state_buckets", "rules_version", *FIXED_PARAMETERS}
         for name in (*sorted(fixed), "colour"):
             assert harness.submit("admin-a", change(name, **{name: 16})) == Result(
                 "parameters.not_changeable", "actions[0].subject.values[0].name"

@@ -8,8 +8,8 @@ import pytest
 from chain.block import OK, Result
 from ledger.governance import queries
 from ledger.governance.decisions import OVERTAKEN_BY
+from ledger.governance.voting import PROPOSAL_MS
 from ledger.schema.consortium import Subject
-from ledger.schema.policies import VotingRules
 from tests.ledger.governance_harness import (
     activation,
     admission,
@@ -31,7 +31,7 @@ from tests.ledger.governance_harness import (
 from tests.ledger.harness import Harness, person
 
 FOUNDERS = ("admin-a", "admin-b", "admin-r", "admin-w")
-PERIOD_MS = VotingRules().proposal_ms
+PERIOD_MS = PROPOSAL_MS
 OVERTAKEN = Result("proposal.overtaken", "actions[0].proposal")
 UNDECIDED = Result("proposal.undecided", "actions[0].proposal")
 ENDED = Result("proposal.ended", "actions[0].proposal")

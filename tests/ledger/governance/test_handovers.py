@@ -6,12 +6,11 @@ from chain.block import OK, Result
 from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.governance import queries as governance_queries
+from ledger.governance.voting import PROPOSAL_MS
 from ledger.identity.rekeying import INTERVAL_MS_MIN
 from ledger.schema.consortium import OrganizationRemove, ProposalOpen
 from ledger.schema.identity import OrganizationRekey
-from ledger.schema.policies import voting_rules
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyRange
-from ledger.state import decoded
 from tests.ledger.governance_harness import (
     agree,
     decide,
@@ -148,7 +147,7 @@ def test_successor_that_was_suspended_or_left_after_the_vote_gets_no_keys(harnes
 
 @pytest.mark.parametrize("expired", [False, True])
 def test_removal_with_a_loss_passes_if_no_handover_arrives(harness: Harness, expired: bool) -> None:
-    period_ms = voting_rules(decoded(harness.state)).proposal_ms
+    period_ms = PROPOSAL_MS
     assert decide(harness, removal(), STAYING[:-1]) == OK
     harness.pass_time(period_ms - 10_000)
     assert harness.submit(STAYING[-1], vote("p")) == OK

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from ledger.governance import queries as governance_queries
+from ledger.governance.voting import PROPOSAL_MS
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend, ProposalOpen
 from ledger.schema.fields import Side
-from ledger.schema.policies import VotingRules
 from tests.ledger.consent_harness import consent_of, grant
 from tests.ledger.governance_harness import ADMINISTRATORS, vote
 from tests.ledger.harness import Harness, person, put, record_by, record_of
@@ -23,7 +23,7 @@ STAFF = {
     "gateway-w": "wholesaler",
 }
 PATIENTS = {"anna": "gateway-a", "bert": "gateway-b"}
-EXPIRY_MS = VotingRules().proposal_ms
+EXPIRY_MS = PROPOSAL_MS
 
 
 @dataclass

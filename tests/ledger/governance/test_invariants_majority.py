@@ -13,6 +13,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.governance.queries import proposal as proposal_of
 from ledger.governance.queries import suspended_members
+from ledger.governance.voting import PROPOSAL_MS
 from ledger.schema.consortium import (
     ProposalOpen,
     ProposalRecount,
@@ -22,11 +23,10 @@ from ledger.schema.consortium import (
     concerned,
 )
 from ledger.schema.fields import Side
-from ledger.schema.policies import VotingRules
 from tests.ledger import governance_harness as build
 from tests.ledger.harness import Harness
 
-PERIOD_MS = VotingRules().proposal_ms
+PERIOD_MS = PROPOSAL_MS
 HISTORY_STEPS = 25
 
 

@@ -13,6 +13,7 @@ from chain.readiness import Readiness, SignedReadiness
 from chain.transport import transport_certificate
 from ledger import queries
 from ledger.genesis import genesis_writes
+from ledger.governance.voting import PROPOSAL_MS
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationReinstate,
@@ -24,7 +25,6 @@ from ledger.schema.consortium import (
     ValidatorRemove,
 )
 from ledger.schema.fields import Side
-from ledger.schema.policies import VotingRules
 from tests.ledger.harness import ENCRYPTION, START_MS, DictState, Harness, key, person, principal
 from tests.support.signatures import BLANK_SIGNATURE
 
@@ -32,7 +32,7 @@ MEMBERS = tuple(f"m{number}" for number in range(7))
 FOUNDERS = MEMBERS[:3]
 """The members that start with a node, and therefore as validators."""
 KEYS = tuple(f"key {number}" for number in range(10))
-EXPIRY_MS = VotingRules().proposal_ms
+EXPIRY_MS = PROPOSAL_MS
 HEIGHT = 5_000
 LONG_AGO_HEIGHTS = 1_500
 LONG_AGO_MS = 700_000

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, check_genesis
+from chain.types import DAY_MS, HOUR_MS
 from chain.validators import VALIDATORS_MAX
 from client import api
 from client.crypto import category, note
@@ -16,9 +17,9 @@ from ledger.schema.consent import AccessLog, ConsentGrant
 from ledger.schema.consortium import ProposalRecount, ProposalVote
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, STANDING_KEYS_MAX
 from ledger.schema.identity import KeyRotate, OrganizationRekey
-from ledger.schema.policies import DAY_MS, HOUR_MS, SupplyPolicies
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
+from ledger.supply.events.event_context import FUTURE_MS
 from tests.ledger.consent_harness import ANNA, access, consent_of, grant
 from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person
@@ -82,7 +83,7 @@ def test_faulty_primary_is_replaced_before_a_transaction_expires() -> None:
 
 
 def test_block_time_drift_rejects_no_current_event_or_readiness_statement() -> None:
-    assert 2 * HIGHEST.timestamp_drift_ms_max < min(SupplyPolicies().future_ms, READY_MS_MAX)
+    assert 2 * HIGHEST.timestamp_drift_ms_max < min(FUTURE_MS, READY_MS_MAX)
 
 
 def test_patients_have_a_day_to_object_to_a_recovery_that_takes_at_most_a_month() -> None:
@@ -95,4 +96,5 @@ def test_only_a_genesis_file_can_set_a_test_network_value(name: str, value: int)
     check_genesis(genesis(parameters))
     assert Harness(parameters).submit("admin-a", change("other", term_blocks=5)) == OK
     rejected = Harness().submit("admin-a", change("short", **{name: value}))
-    assert rejected.code == "parameters.out_of_range"
+    reason = "out_of_range" if name in PARAMETER_RANGES else "not_changeable"
+    assert rejected.code == f"parameters.{reason}"

@@ -10,13 +10,12 @@ from ledger.access.patient_queries import attestations
 from ledger.actions import ACTION, Action, decode_action
 from ledger.execute import check
 from ledger.governance import queries as governance_queries
-from ledger.governance.voting import count
+from ledger.governance.voting import PROPOSAL_MS, count
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry, StorageDeclare
 from ledger.schema.fields import Side
 from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnroll, SuspensionEntry
-from ledger.schema.policies import DAY_MS, VOTING_RULES, VotingRules
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract
 from tests.ledger.consent_harness import (
     ANNA,
@@ -54,7 +53,7 @@ RECORD = record_of("anna", "x-ray")
 FOR_B = consent_of("anna", "hospital-b")
 SUSPENDED = Result("organization.suspended", "sender")
 OTHERS_THAN_B = ("admin-a", "admin-r", "admin-w")
-EXPIRY_MS = VotingRules().proposal_ms
+EXPIRY_MS = PROPOSAL_MS
 
 
 @pytest.fixture
@@ -231,20 +230,9 @@ def test_half_of_the_members_cannot_take_over_after_a_suspension(harness: Harnes
     assert governance_queries.suspended_members(harness.state) == ()
 
 
-def test_threshold_and_period_come_from_the_state(harness: Harness) -> None:
-    assert VOTING_RULES.key() not in harness.state.entries
-    rules = VotingRules(1, 2, DAY_MS)
-    harness.state.entries[VOTING_RULES.key()] = VOTING_RULES.encode(rules)
-    assert decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B) == OK
-    entry = standing(harness, "out")
-    assert (entry.status, entry.expires_ms - entry.opened_ms) == ("enacted", DAY_MS)
-    members = [bytes([number]) for number in range(9)]
-    assert [count(members, (), {}, each).needed for each in (rules, VotingRules())] == [5, 7]
-
-
 def test_sole_member_decides_alone_except_about_itself() -> None:
-    assert count([b"one"], (), {b"one": "for"}, VotingRules()).status == "enacted"
-    assert count([b"one"], {b"one"}, {b"one": "for"}, VotingRules()).status == "declined"
+    assert count([b"one"], (), {b"one": "for"}).status == "enacted"
+    assert count([b"one"], {b"one"}, {b"one": "for"}).status == "declined"
 
 
 @pytest.mark.parametrize(
@@ -253,19 +241,17 @@ def test_sole_member_decides_alone_except_about_itself() -> None:
 def test_threshold_is_over_two_thirds_of_eligible_members(voters: int, needed: int) -> None:
     members = [bytes([number]) for number in range(voters)]
     votes: dict[bytes, Side] = dict.fromkeys(members[: needed - 1], "for")
-    counted = count(
-        [*members, b"concerned"], {b"concerned"}, votes | {b"concerned": "for"}, VotingRules()
-    )
+    counted = count([*members, b"concerned"], {b"concerned"}, votes | {b"concerned": "for"})
     assert (counted.voters, counted.needed) == (voters, needed)
     assert counted.in_favor == min(voters, needed - 1)
     assert counted.status == ("open" if voters >= needed else "declined")
     if voters >= needed:
         votes[members[needed - 1]] = "for"
-        assert count(members, (), votes, VotingRules()).status == "enacted"
+        assert count(members, (), votes).status == "enacted"
         against: dict[bytes, Side] = dict.fromkeys(members[: voters - needed + 1], "against")
-        assert count(members, (), against, VotingRules()).status == "declined"
+        assert count(members, (), against).status == "declined"
         against.popitem()
-        assert count(members, (), against, VotingRules()).status == "open"
+        assert count(members, (), against).status == "open"
 
 
 def test_unknown_subject_is_malformed() -> None:

@@ -6,6 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from chain.block import OK, Result
+from chain.types import DAY_MS
 from ledger.access import patient_queries as queries
 from ledger.actions import Action
 from ledger.records.erasures import STEP_HASHES_MAX, VERSIONS_CHECKED_MAX
@@ -21,7 +22,6 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessDispute
 from ledger.schema.fields import StandingKey
-from ledger.schema.policies import DAY_MS, Policies
 from ledger.schema.record import (
     SCOPE,
     SCOPED_CATEGORIES_MAX,
@@ -280,7 +280,7 @@ def test_retention_protects_organization_records_but_not_self_reports(
     harness: Harness,
 ) -> None:
     harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
-    harness.set_policies(Policies(retention_ms=DAY_MS))
+    harness.set_parameters(retention_ms=DAY_MS)
     harness.submit("anna", erasure())
     before = dict(harness.state.entries)
     assert harness.submit("admin-a", APPROVAL) == Result(
@@ -301,7 +301,7 @@ def test_retention_protects_organization_records_but_not_self_reports(
 def test_retention_found_in_a_later_step_reopens_the_scope(
     harness: Harness, category: bytes | None
 ) -> None:
-    harness.set_policies(Policies(retention_ms=DAY_MS))
+    harness.set_parameters(retention_ms=DAY_MS)
     many = [put(record_of("anna", str(number)), str(number)) for number in range(400)]
     harness.submit("gateway-a", *many)
     last = max(each.record for each in many)

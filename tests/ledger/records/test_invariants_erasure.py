@@ -10,7 +10,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from ledger.access import patient_queries as queries
 from ledger.execute import execute
 from ledger.schema.care import ErasureApprove, ErasureAttest, HoldLift
-from ledger.schema.policies import Policies
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
 from tests.ledger.consent_harness import (
     case_of,
@@ -70,7 +69,7 @@ class Erasures(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.harness.set_policies(Policies(retention_ms=RETENTION_MS))
+        self.harness.set_parameters(retention_ms=RETENTION_MS)
         for patient in PATIENTS:
             self.harness.register(patient)
             opened = [opening(person(patient), each) for each in CATEGORIES]

@@ -12,7 +12,6 @@ from ledger.schema.care import (
     ErasureApprove,
     GoalReport,
 )
-from ledger.schema.policies import Policies
 from ledger.schema.record import RecordAmend, RecordRetract
 from tests.ledger.consent_harness import (
     ANNA,
@@ -75,9 +74,9 @@ def test_denied_hospital_changes_its_records_only_under_a_duty_to_treat(
     harness: Harness, change: RecordAmend | RecordRetract
 ) -> None:
     deny(harness, "hospital-a")
-    harness.set_policies(Policies(duty_to_treat=False))
+    harness.set_parameters(duty_to_treat=0)
     assert harness.submit("gateway-a", change).code == "record.not_reader"
-    harness.set_policies(Policies())
+    harness.set_parameters(duty_to_treat=1)
     assert harness.submit("gateway-a", change) == OK
 
 
@@ -116,10 +115,11 @@ def test_member_that_does_not_treat_needs_permission_to_write(harness: Harness) 
     assert harness.submit("gateway-w", opening(WHOLESALER), own) == OK
 
 
+@pytest.mark.parametrize("role", ["pharmacy", "laboratory", "research"])
 def test_clinician_of_a_member_that_does_not_treat_needs_permission_to_propose_a_plan(
-    harness: Harness,
+    harness: Harness, role: str
 ) -> None:
-    harness.set_policies(Policies(treating_roles=("clinic",)))
+    harness.set_role("hospital-b", role)
     assert harness.submit("doctor-b", plan("knee")).code == "owner.not_permitted"
     assert harness.submit("anna", grant(consent_of("anna", "doctor-b"))) == OK
     assert harness.submit("doctor-b", plan("knee")) == OK

@@ -17,7 +17,6 @@ from ledger.schema.goods import (
     ProductRegister,
     SupplyCapture,
 )
-from ledger.schema.policies import SUPPLY_POLICIES, SupplyPolicies
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import (
     Amount,
@@ -239,10 +238,6 @@ class SupplyHarness(Harness):
         """Reverses `event` with an error declaration."""
         number = next(self._events)
         return self.capture(who, replace(event, declaration=digest(f"declaration {number}")))
-
-    def set_supply_policies(self, policies: SupplyPolicies) -> None:
-        """Writes the supply chain policies directly to the state."""
-        self.state.entries[SUPPLY_POLICIES.key()] = SUPPLY_POLICIES.encode(policies)
 
 
 def reading(

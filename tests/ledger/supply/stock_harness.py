@@ -1,8 +1,8 @@
 """Helpers for tests of stock lists and notices."""
 
+from chain.types import DAY_MS
 from client.models.stock import StockRow
 from ledger.schema.goods import ProductRegister
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import NoticeKind, NoticePost
 from ledger.schema.supply_fields import Amount, ClassQuantities
 from node.api.routes.stock_list import stock_list

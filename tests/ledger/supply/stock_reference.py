@@ -9,8 +9,8 @@ from fractions import Fraction
 
 import pytest
 
+from chain.types import DAY_MS
 from ledger.schema.goods import CONTAINER, ITEM, SupplyCapture
-from ledger.schema.policies import DAY_MS
 from ledger.schema.stock import BLOCKED
 from ledger.supply.amounts import millionths
 from node.api.routes.stock_list import stock_list

@@ -3,8 +3,8 @@
 from collections import Counter
 from typing import Any
 
+from chain.types import DAY_MS
 from ledger.schema.goods import HELD_SUSPECT
-from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import LotFacts
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.stock_reference import IN_HAND, StockReference, check_blocked

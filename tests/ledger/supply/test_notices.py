@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from ledger.schema.policies import DAY_MS
+from chain.types import DAY_MS
 from ledger.schema.supply_fields import Amount
 from node.api.routes.stock_list import notices
 from tests.ledger.supply.harness import SupplyHarness, lot, pack

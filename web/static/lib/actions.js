@@ -3,8 +3,8 @@
  * action needs no change here.
  */
 
-import { base64url, fromBase64url, fromHex, hex } from "./bytes.js";
-import { decode, encode } from "./codec.js";
+import { base64url, equal, fromBase64url, fromHex, hex } from "./bytes.js";
+import { decode, encode, isDefault, trimmed } from "./codec.js";
 import { ownSchema } from "./node.js";
 
 /** @typedef {{type: string} & Record<string, any>} Action */
@@ -13,15 +13,23 @@ import { ownSchema } from "./node.js";
 let known;
 const schemaOfActions = async () => (known ??= await ownSchema("actions"));
 
-/** Encodes an action. Nullable fields can be omitted. @param {Action} action */
+/**
+ * Encodes an action. Fields that are nullable or have a default can be omitted.
+ * @param {Action} action
+ */
 export const encodeAction = async (action) =>
   encode(toFields(await schemaOfActions(), action, action.type));
 
 /**
- * Decodes an action. Throws if the bytes are not a known action.
+ * Decodes an action. Throws if the bytes are not the canonical form of a known action.
  * @param {Uint8Array} raw @returns {Promise<Action>}
  */
-export const decodeAction = async (raw) => toDocument(await schemaOfActions(), decode(raw));
+export async function decodeAction(raw) {
+  const action = toDocument(await schemaOfActions(), decode(raw));
+  if (!equal(await encodeAction(action), raw))
+    throw new SyntaxError("the action has an explicit default or an unknown trailing field");
+  return action;
+}
 
 /**
  * Returns the member of a union schema that matches `value`.
@@ -44,16 +52,29 @@ const isHex = (schema) => schema.pattern?.startsWith("^[0-9a-f]{");
 export function toFields(union, value, place) {
   const schema = chosen(union, value, value?.type);
   if (!schema) throw new TypeError(`${place} is missing or of an unknown type`);
-  if (schema.properties) {
-    const unknown = Object.keys(value).find((name) => !(name in schema.properties));
-    if (unknown) throw new TypeError(`${place} has no field ${unknown}`);
-    return Object.entries(schema.properties).map(([name, field]) =>
-      toFields(field, value[name] ?? null, `${place}.${name}`),
-    );
-  }
+  if (schema.properties) return recordFields(schema, value, place);
   if (schema.items) return Array.from(value, (item) => toFields(schema.items, item, place));
   if (schema.contentEncoding) return fromBase64url(value);
   return isHex(schema) ? fromHex(value) : value;
+}
+
+/** @param {any} schema @param {any} value @param {string} place */
+function recordFields(schema, value, place) {
+  const unknown = Object.keys(value).find((name) => !Object.hasOwn(schema.properties, name));
+  if (unknown !== undefined) throw new TypeError(`${place} has no field ${unknown}`);
+  const fields = Object.entries(schema.properties).map(([name, field]) => {
+    const { [name]: given = field.default ?? null } = value;
+    const fallback = "default" in field ? toFields(field, field.default, place) : undefined;
+    return { name, value: toFields(field, given, `${place}.${name}`), fallback };
+  });
+  if (!schema["x-encoded-by-name"])
+    return trimmed(
+      fields.map((each) => each.value),
+      fields.map((each) => each.fallback),
+    );
+  const changed = fields.filter((each) => !isDefault(each.value, each.fallback));
+  changed.sort((a, b) => (a.name < b.name ? -1 : 1));
+  return Object.fromEntries(changed.map((each) => [each.name, each.value]));
 }
 
 /** @param {any} union @param {any} value @returns {any} */
@@ -63,7 +84,7 @@ function toDocument(union, value) {
     return Object.fromEntries(
       Object.entries(schema.properties).map(([name, field], index) => [
         name,
-        toDocument(field, value[index]),
+        index < value.length ? toDocument(field, value[index]) : structuredClone(field.default),
       ]),
     );
   }

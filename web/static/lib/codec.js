@@ -29,3 +29,18 @@ export function decode(raw) {
   if (!equal(encode(value), raw)) throw new SyntaxError("not canonical");
   return value;
 }
+
+/**
+ * Returns a record's fields without the trailing ones that have their default values.
+ * @param {unknown[]} fields
+ * @param {unknown[]} defaults Those of the last fields, with undefined for a required field.
+ */
+export function trimmed(fields, defaults) {
+  const first = fields.length - defaults.length;
+  const last = fields.findLastIndex((field, index) => !isDefault(field, defaults[index - first]));
+  return fields.slice(0, last + 1);
+}
+
+/** @param {unknown} field @param {unknown} fallback The default, or undefined if there is none. */
+export const isDefault = (field, fallback) =>
+  fallback !== undefined && equal(pack(field), pack(fallback));

@@ -1,7 +1,7 @@
 /** A wallet: the keys of one principal, as in `client/wallets/wallet.py`. */
 
 import { fromHex, hex, random, randomId, utf8 } from "./bytes.js";
-import { decode, encode } from "./codec.js";
+import { decode, encode, trimmed } from "./codec.js";
 import { sha256 } from "./crypto.js";
 import { Problem } from "./problems.js";
 /** @import {Bytes} from "./bytes.js" */
@@ -58,7 +58,7 @@ export function encodeWallet(wallet) {
   const keys = [wallet.encryptionKeys, wallet.organizationKeys].map((list) =>
     list.map(({ suite, secret }) => [suite, secret]),
   );
-  return encode([
+  const fields = [
     wallet.organization,
     fromHex(wallet.principal),
     wallet.kind,
@@ -66,7 +66,8 @@ export function encodeWallet(wallet) {
     ...keys,
     wallet.categoryKeys,
     wallet.pendingSeeds,
-  ]);
+  ];
+  return encode(trimmed(fields, [[], [], []]));
 }
 
 /**
@@ -77,8 +78,10 @@ export function decodeWallet(plain) {
   /** @param {[number, Bytes][]} list */
   const keys = (list) => list.map(([suite, secret]) => ({ suite, secret }));
   try {
-    const [organization, id, kind, signingSeed, own, shared, categoryKeys, pendingSeeds] =
-      decode(plain);
+    const [organization, id, kind, signingSeed, own, ...optional] = decode(plain);
+    const [shared = [], categoryKeys = [], pendingSeeds = [], ...unknown] = optional;
+    if (unknown.length || optional.at(-1)?.length === 0)
+      throw new SyntaxError("the wallet has an explicit default or an unknown trailing field");
     return {
       organization,
       principal: hex(id),

@@ -77,7 +77,7 @@ export async function readCheckpoint(file, genesis) {
   try {
     if (file.size > 2 * RECEIPT_BYTES_MAX) throw new RangeError("too large");
     const { checkpoint } = JSON.parse(await file.text());
-    const [genesisHash, header, certificate, lineage, recoveries] = toFields(
+    const [genesisHash, header, certificate, lineage, recoveries = []] = toFields(
       schema,
       { recoveries: [], ...checkpoint },
       "checkpoint",

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
-from ledger.schema.policies import DAY_MS
+from chain.types import DAY_MS
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market

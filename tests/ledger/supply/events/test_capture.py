@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
+from chain.types import MINUTE_MS
 from ledger.schema.goods import EventContent
-from ledger.schema.policies import MINUTE_MS, SupplyPolicies
 from ledger.state import DecodedState
 from ledger.supply.custody import custody_of
 from ledger.supply.queries import items
@@ -101,16 +101,6 @@ def test_rejects_a_future_event(chain: SupplyHarness) -> None:
     )
     ahead += BLOCK_MS
     assert chain.commission("manufacturer", ONE, event_time_ms=ahead) == OK
-
-
-def test_supply_policies_have_their_own_key(chain: SupplyHarness) -> None:
-    chain.set_supply_policies(SupplyPolicies(future_ms=0))
-    now_ms = chain.next_block.timestamp_ms
-    assert (
-        chain.commission("manufacturer", ONE, event_time_ms=now_ms + 1).code
-        == "supply.future_event"
-    )
-    assert chain.commission("manufacturer", ONE, event_time_ms=now_ms) == OK
 
 
 def test_document_must_use_the_organizations_current_key(chain: SupplyHarness) -> None:

@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from chain.block import OK, Result
+from chain.types import DAY_MS
 from ledger.schema.goods import SHIPMENT, SupplyCapture
-from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import EVENT_LOTS_MAX
 from ledger.supply.events.receiving import LOOSE_SHIPMENTS_MAX
 from ledger.supply.queries import items as queries

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
+from chain.types import DAY_MS
 from ledger.schema.goods import LOT_EXPIRY
-from ledger.schema.policies import DAY_MS
 from ledger.schema.supply_fields import RECEIPTS_MAX, LotFacts
 from ledger.supply.queries import items
 from tests.ledger.harness import person

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ledger.schema.policies import DAY_MS
+from chain.types import DAY_MS
 from ledger.supply.queries import alerts as source
 from ledger.supply.queries.alerts import SupplyAlert, alerts
 from tests.ledger.harness import person

@@ -1,8 +1,8 @@
 """Queries about items, lots and shipments, with their order and pagination."""
 
 from chain.block import OK
+from chain.types import DAY_MS
 from ledger.schema.goods import HELD_SUSPECT
-from ledger.schema.policies import DAY_MS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities

@@ -7,11 +7,10 @@ import pytest
 from chain.keys import SigningKey
 from client.builder import AccessClaim
 from client.wallets.wallet import Wallet, card, new_wallet
-from ledger.schema.care import EmergencyClose, EmergencyOpen
+from ledger.schema.care import EMERGENCY_SURGE, EmergencyClose, EmergencyOpen
 from ledger.schema.identity_change import (
     IdentityComplete,
 )
-from ledger.schema.policies import Policies
 from ledger.schema.recovery import RecoveryOpen
 from node.api.routes import events
 from node.api.server.limits import EVENT_STREAMS_CALLER_MAX
@@ -198,7 +197,7 @@ async def test_rejected_transaction_causes_no_alert(node: Node) -> None:
 async def test_emergency_surge_causes_its_own_alert(node: Node) -> None:
     registered, _ = node.transactions.register(node.cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok
-    surge = Policies().emergency_surge
+    surge = EMERGENCY_SURGE
     for _ in range(surge):
         builder = node.transactions.builder(node.cast.clinician)
         author = node.transactions.author()

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from chain.types import DAY_MS
 from client.builder import AccessClaim, TransactionBuilder
 from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
@@ -11,7 +12,6 @@ from client.wire import SUBMISSION, Submission
 from ledger.actions import Action
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
 from ledger.schema.consent import AccessDispute
-from ledger.schema.policies import DAY_MS
 from node.api.routes.privacy import ROUTES as PRIVACY_ROUTES
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import with_a_record

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from chain.types import DAY_MS
 from ledger.schema.goods import HELD_EXCURSION, SupplyCapture
-from ledger.schema.policies import DAY_MS
 from ledger.supply.queries.alerts import alerts
 from node.api.routes.stock_alerts import STOCK_ALERTS
 from node.api.routes.stock_list import group_of, stock_list
