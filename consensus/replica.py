@@ -31,7 +31,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from chain.block import Block
+from chain.block import Block, Header
 from chain.certificate import Certificate, Commit
 from consensus.abstention import Abstention
 from consensus.effects import (
@@ -174,6 +174,11 @@ class Replica:
     def abstains_until(self) -> int | None:
         """The height after which this abstaining replica may vote again, or None if unknown."""
         return self._abstention.ends_at if self._abstention is not None else None
+
+    @property
+    def sealed(self) -> Header | None:
+        """The block of the signed recovery statement that keeps this replica from voting."""
+        return None if self._saved_record is None else self._saved_record.sealed_from(self.height)
 
     @property
     def deadline(self) -> float | None:
@@ -646,7 +651,7 @@ class Replica:
         """
         self._signer.begin_height(self.tip.validators)
         # Keep a record above the tip until its height comes; `_can_vote` is false until then.
-        if self._saved_record is None or self._saved_record.height > self.height:
+        if self._saved_record is None or self._is_below_record:
             return
         if self._saved_record.height == self.height and self._signer.can_sign:
             for vote in self._state.resume(self._saved_record, self._saved_blocks):
@@ -655,7 +660,8 @@ class Replica:
 
     @property
     def _is_below_record(self) -> bool:
-        return self._saved_record is not None and self._saved_record.height > self.height
+        record = self._saved_record
+        return record is not None and (record.height > self.height or self.sealed is not None)
 
     @property
     def _is_recorded(self) -> bool:
@@ -670,7 +676,7 @@ class Replica:
     @property
     def _can_vote(self) -> bool:
         """Whether voting is safe. False for an observer, during an abstention, if the vote record
-        is for a later height than the current one, or once this height has a certificate."""
+        is for a later height or has sealed this one, or once this height has a certificate."""
         return (
             self._signer.can_sign
             and self._abstention is None

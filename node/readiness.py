@@ -238,6 +238,7 @@ class Health:
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
             needs_statement=None if has_quorum else self._needs_statement(),
+            sealed_height=None if replica.sealed is None else replica.sealed.height,
             behind_s=behind_s,
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

@@ -21,14 +21,14 @@ from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
 from node.operator.directory import Directory, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
-from node.validators.lost_quorum import Survivor, adopted_by, check_peers
+from node.validators.lost_quorum import Survivor, adopted_by, check_peers, record_seal
 from storage.integrity import open_store
 from storage.votes import VoteStore
 from testnet.processes import stop as stop_process
 
 RISK: Final = (
-    "A recovery can lose blocks that were acknowledged to clients. If a member that is declared\n"
-    "gone still runs its validator, the chain forks, and the two histories can never be merged."
+    "A recovery can lose blocks that were acknowledged to clients. If the members that are\n"
+    "declared gone sign a statement of their own, the chain forks, and can never be merged."
 )
 
 _administrator_options = partial(connection_options, default_wallet="administrator")
@@ -46,8 +46,8 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
     """Sign the recovery statement in FILE as a survivor, and stop the node in --dir.
 
     The first survivor creates FILE by passing --gone for each lost validator. Run this command
-    while your node is running, so that it can report which validators it still reaches. Afterward,
-    keep the node stopped until the statement is installed.
+    while your node is running, so that it can report which validators it still reaches. A signature
+    is final: the node neither votes nor signs another statement until the chain has continued.
     """
     directory = _directory(options)
     if bool(gone) == file.exists():
@@ -63,7 +63,9 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
         signed = survivor.sign(
             draft, keys.consensus, (wallet.principal, wallet.signing_key), now_ms
         )
-        document = _confirm(signed, genesis, "Sign this statement?", confirmed=yes)
+        document = _confirm(signed, genesis, "Sign this statement irrevocably?", confirmed=yes)
+        with contextlib.closing(VoteStore(directory.votes_path)) as votes:
+            record_seal(votes, signed)
         write_document(file, to_document(signed))
     missing = sorted(set(document["survivors"]) - set(signed.checkpoint.certificate.signers))
     step = f"pass it on to {', '.join(missing)}" if missing else "every operator can now install it"

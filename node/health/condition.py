@@ -18,6 +18,7 @@ Code = Literal[
     "member.former",
     "votes.lost",
     "votes.unknown",
+    "votes.sealed",
     "quorum.out_of_reach",
     "quorum.recovered",
     "chain.behind",
@@ -41,7 +42,7 @@ CUT_OFF: Final = frozenset[Code](
     )
 )
 """The reasons for not being ready that keep this node's transactions from being committed."""
-SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
+SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown", "votes.sealed"}
 """The reasons for not being ready that keep the node from voting on the next block."""
 
 BEHIND_S: Final = 2.0
@@ -133,6 +134,7 @@ class Facts:
     `abstains_until` the height that ends it, once known. `stalled_s` is how long a transaction has
     waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead of this
     node's. `database` has the cause and fix of a problem with the gateway's database.
+    `sealed_height` is the height of a recovery statement that the node has signed but not reached.
     """
 
     quorum: int
@@ -140,6 +142,7 @@ class Facts:
     is_admitted: bool = True
     is_former: bool = False
     needs_statement: str | None = None
+    sealed_height: int | None = None
     behind_s: float | None = None
     vote_record: Condition = "ok"
     abstains_until: int | None = None
@@ -210,6 +213,13 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
             yield Reason(
                 "votes.lost", "this node is abstaining because it lost its vote record", fix
             )
+    if facts.sealed_height is not None:
+        yield Reason(
+            "votes.sealed",
+            "this node does not vote, because it has signed a recovery statement for block "
+            f"{facts.sealed_height}",
+            "have the other survivors sign it, then run medlock quorum install FILE --dir DIR",
+        )
     if facts.needs_statement is not None:
         fix = "check the statement with its signers, then run medlock quorum install FILE --dir DIR"
         yield Reason("quorum.recovered", facts.needs_statement, fix)

@@ -1,7 +1,7 @@
 """Signs and checks the recovery statement that continues a chain without a quorum (ADR 0056).
 
-The statement is a checkpoint whose block the survivors compute and sign offline. Voting resumes
-only above that block, at a height where none of them has voted, so no key votes twice.
+The statement is a checkpoint whose block the survivors compute and sign offline. Each signer adds
+that block to its vote record, and then neither votes nor signs another statement up to its height.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -22,13 +22,14 @@ from client.genesis_file import MemberList
 from consensus.messages import PreparedCertificate
 from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger import queries
+from ledger.governance.queries import suspended_members
 from ledger.prepare import prepare
 from node.blocks.authentication import check_prepared
 from node.blocks.execution import Executor, InvalidBlock
 from node.operator.errors import InvalidCheckpoint, InvalidStatement, RecoveryRefused
 from node.validators.sets import check_store
 from storage.protocols import Store
-from storage.votes import StoredVotes
+from storage.votes import StoredVotes, VoteStore
 
 
 class Adopted(Record, frozen=True):
@@ -39,7 +40,12 @@ class Adopted(Record, frozen=True):
     prepared: PreparedCertificate
     certificate: Certificate
 
+    def covers(self, other: PreparedCertificate) -> bool:
+        """Returns whether the block of `other` is this block, or cannot have been decided."""
+        return other.block_hash == self.block.header.hash or other.view <= self.prepared.view
 
+
+_SIGNED_HELP: Final = 'see "Complete a mistaken recovery" in docs/runbooks.md'
 _ADOPTED: Final = Codec[Adopted](Adopted, name="adopted", bytes_max=BLOCK_BYTES_MAX + (1 << 20))
 
 
@@ -71,6 +77,18 @@ def last_committed(statement: MemberList) -> tuple[int, bytes]:
     return first.height - 1, first.parent_hash
 
 
+def record_seal(votes: VoteStore, statement: MemberList) -> None:
+    """Durably notes in a stopped node's vote record that the node has signed `statement`. Call this
+    before the result of `Survivor.sign` leaves the process. Raises `OSError` if the write fails."""
+    stored = votes.load()
+    record = replace(_record_in(stored), sealed=statement.checkpoint.header)
+    votes.save(VOTE_RECORD.encode(record), stored.blocks)
+
+
+def _record_in(votes: StoredVotes) -> VoteRecord:
+    return VoteRecord(0, 0) if votes.record is None else VOTE_RECORD.decode(votes.record)
+
+
 class Survivor:
     """Drafts, signs and checks recovery statements for the stopped node `me`, without changing its
     chain or vote record. The methods raise `RecoveryRefused` or `InvalidStatement`."""
@@ -82,9 +100,7 @@ class Survivor:
         self._genesis = genesis
         self._store = store
         self._votes = votes
-        self._record = (
-            VoteRecord(0, 0) if votes.record is None else VOTE_RECORD.decode(votes.record)
-        )
+        self._record = _record_in(votes)
         self._tip = _Parent(tip.header, queries.validators(store.state), {})
         self._executor = Executor(genesis, store)
 
@@ -102,7 +118,15 @@ class Survivor:
         if unknown := set(gone) - {*self._tip.validators.members, *parent.validators.members}:
             raise InvalidStatement(f"not a validator: {', '.join(sorted(unknown))}")
         survivors = tuple(each for each in parent.validators.members if each not in gone)
-        recovery = Recovery(replace(parent.header, timestamp_ms=now_ms), survivors, ())
+        if unable := sorted(set(survivors) & set(suspended_members(self._store.state))):
+            raise InvalidStatement(
+                f"a suspended member has no active administrator to sign: {', '.join(unable)}",
+                fix="declare it gone too",
+            )
+        # A signer cannot sign another block, so it must be able to draft the same one again.
+        sealed = self._record.sealed_from(self._height + 1)
+        time_ms = now_ms if sealed is None else sealed.timestamp_ms
+        recovery = Recovery(replace(parent.header, timestamp_ms=time_ms), survivors, ())
         header = self._execute(parent, recovery)
         earlier = () if saved is None else saved.checkpoint.recoveries
         recoveries = (*earlier, replace(recovery, header=header))
@@ -117,7 +141,8 @@ class Survivor:
         now_ms: int,
     ) -> MemberList:
         """Returns the recovery statement `draft` with two more signatures: by one of the node's
-        consensus `keys`, and by an `administrator`, given as (principal ID, signing key)."""
+        consensus `keys`, and by an `administrator`, given as (principal ID, signing key). Pass the
+        result to `record_seal` before anyone else can see it."""
         checkpoint, adopted, (principal, key) = draft.checkpoint, adopted_by(draft), administrator
         *earlier, recovery = checkpoint.recoveries
         if self._me not in recovery.survivors:
@@ -128,6 +153,7 @@ class Survivor:
             recovery, approvals=(*others, Approval(principal, key.public, signature))
         )
         self._check_record()
+        self._check_seal(recovery.header)
         parent = self._check(draft, recovery)
         steps = [each.certificate for each in self._store.lineage_steps(self._height + 1)]
         if any(each.is_recovery and each.block_hash not in recovered(checkpoint) for each in steps):
@@ -210,7 +236,7 @@ class Survivor:
         adopted = adopted_by(statement)
         # Every quorum includes a survivor, so a committed block is in some survivor's vote record.
         prepared = self._prepared if self._me in recovery.survivors else None
-        if prepared is not None and (adopted is None or adopted.prepared.view < prepared.view):
+        if prepared is not None and (adopted is None or not adopted.covers(prepared)):
             raise RecoveryRefused(
                 f"this node has prepared block {height + 1} in view {prepared.view}, which is "
                 "later than the statement's last block"
@@ -233,6 +259,17 @@ class Survivor:
             raise RecoveryRefused(
                 f"this node has voted at height {self._record.height}, but its last block is only "
                 f"{self._height}"
+            )
+
+    def _check_seal(self, header: Header) -> None:
+        """Raises `RecoveryRefused` if this node has signed a statement for an undecided height, and
+        `header` is not that statement's block."""
+        sealed = self._record.sealed_from(self._height + 1)
+        if sealed is not None and sealed != header:
+            raise RecoveryRefused(
+                f"this node has already signed the statement {sealed.height}:{sealed.hash.hex()}",
+                why="two statements for one height could fork the chain",
+                fix=f"complete that statement; {_SIGNED_HELP}",
             )
 
     @property
@@ -312,29 +349,43 @@ def check_peers(
     that have already installed the statement are ignored.
     """
     reached = {each["member"]: each for each in seen["validators"] if each["connected"]}
-    if installing and any(each["code"] == "quorum.recovered" for each in seen["reasons"]):
+    codes = {each["code"] for each in seen["reasons"]}
+    if installing and "quorum.recovered" in codes:
         # Validators that have installed the statement are no longer at this node's height.
         reached = {member: it for member, it in reached.items() if it["height"] == seen["height"]}
     if statement is None:
-        height, view = seen["height"], reached.get(me, {}).get("prepared_view")
+        height = seen["height"]
     else:
-        adopted, survivors = adopted_by(statement), statement.checkpoint.recoveries[-1].survivors
         height, _ = last_committed(statement)
-        view = None if adopted is None else adopted.prepared.view
-        gone = reached.keys() - {me, *survivors}
+        gone = reached.keys() - {me, *statement.checkpoint.recoveries[-1].survivors}
+    is_first = statement is None and "votes.sealed" not in codes
     if len(reached) >= seen["quorum"]:
         raise RecoveryRefused(
             f"this node can reach a quorum: {', '.join(reached)}",
-            fix="run medlock why-stalled, and remove lost validators by vote",
+            fix="run medlock why-stalled, and remove lost validators by vote" if is_first else _SIGNED_HELP,
         )
     for member, voter in reached.items():
-        prepared = voter["prepared_view"]
         if member in gone:
             fix = "use --gone only for members whose nodes will never run again"
-            raise RecoveryRefused(f"{member} is not gone: its node is running", fix=fix)
+            raise RecoveryRefused(f"{member} is not gone: its node is running", fix=fix if is_first else _SIGNED_HELP)
         if (voter["height"] or 0) > height:
             raise RecoveryRefused(f"{member} has committed a block after block {height}")
-        if seen["height"] == height and prepared is not None and (view is None or view < prepared):
+    if is_first:
+        _check_signers([it for it in seen["validators"] if it["member"] not in gone], me, height)
+
+
+def _check_signers(survivors: Sequence[Mapping[str, Any]], me: str, height: int) -> None:
+    """Raises `RecoveryRefused` unless all `survivors` seem able to sign the statement that `me`
+    would draft after block `height`. Once `me` has signed, it cannot draft another one."""
+    view = next((each["prepared_view"] for each in survivors if each["member"] == me), None)
+    for voter in survivors:
+        member, prepared = voter["member"], voter["prepared_view"]
+        if member != me and not (voter["connected"] and voter["height"] == height):
+            raise RecoveryRefused(
+                f"{member} must sign too, but its node has not reported block {height}",
+                fix="start its node and let it catch up, or pass --gone for it",
+            )
+        if prepared is not None and (view is None or view < prepared):
             raise RecoveryRefused(
                 f"{member} has prepared block {height + 1} in view {prepared}, which is later than "
                 "the statement's last block"
