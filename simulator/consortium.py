@@ -63,6 +63,10 @@ class Consortium:
         """The transactions that clients really signed, so that forged ones can be detected."""
         self._nonce = 0
 
+    def administrator(self, member: str) -> tuple[bytes, SigningKey]:
+        """Returns the principal ID and the signing key of the administrator of `member`."""
+        return _principal(member), self._administrators[member]
+
     def transaction(
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
     ) -> bytes:

@@ -55,7 +55,8 @@ class EventDispatcher(MachineListener):
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         header, certificate = committed.block.header, committed.certificate
-        self.views_seen.add(certificate.view)
+        if not certificate.is_recovery:
+            self.views_seen.add(certificate.view)
         self._trace.add(
             Event(
                 self._loop.now_us,

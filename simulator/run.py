@@ -2,7 +2,7 @@
 
 First only a quorum of validators (the "core") is healed. It must have every transaction for which a
 client got a receipt, and commit again within f+2 view changes. Then all honest nodes must converge
-on identical state, and no task may be leaked.
+on identical state. Some seeds go on to lose their quorum and recover. No task may be leaked.
 """
 
 import os
@@ -27,6 +27,7 @@ from simulator.clients import Submission
 from simulator.cluster import Violation
 from simulator.consortium import VALID_MS
 from simulator.faults.chaos import Chaos, repair
+from simulator.faults.lost_quorum import LostQuorum
 from simulator.faults.swarm import FaultProfile, draw
 from simulator.runtime.machine import Committed
 from simulator.runtime.network import NetworkConditions
@@ -41,6 +42,8 @@ STATUS_S: Final = 4.0
 """How long to wait for every node to announce its latest block in a heartbeat."""
 CLEANUP_S: Final = 0.1
 """The time that a canceled task may take to clean up, for example to close a file."""
+LOST_QUORUM_SHARE: Final = 0.2
+"""The fraction of seeds that end with the loss of a quorum and its recovery."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
 
 
@@ -158,6 +161,7 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
     core = heal_core(simulation)
     require_liveness(simulation, core, views)
     require_convergence(simulation)
+    draw_quorum_recovery(simulation)
     require_clean_shutdown(simulation)
 
 
@@ -204,7 +208,7 @@ def heal_core(
 
 def _core(simulation: Simulation) -> list[str]:
     """Picks the machines to heal first: a random quorum of honest validators that still have their
-    vote records.
+    vote records and the blocks up to their checkpoints.
 
     The validator set can change while these machines catch up, or when a pending change applies.
     More machines are therefore added until they form a quorum of every set that may apply.
@@ -219,6 +223,7 @@ def _core(simulation: Simulation) -> list[str]:
         for name, machine in machines.items()
         if machine.honest
         and not machine.votes_lost
+        and not machine.is_before_checkpoint
         and simulation.administrators.is_known(machine.member)
     ]
     voters = [name for name in eligible if machines[name].member in history.current]
@@ -452,6 +457,31 @@ def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
 
 def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
     return all(simulation.height(name) > height for name in names)
+
+
+def draw_quorum_recovery(simulation: Simulation) -> None:
+    """For some seeds, runs `require_quorum_recovery`, unless half of the validators is a quorum."""
+    validators = simulation.validators.current
+    is_drawn = simulation.streams["lost quorum"].random() < LOST_QUORUM_SHARE
+    if is_drawn and validators.half < validators.quorum:
+        require_quorum_recovery(simulation)
+
+
+def require_quorum_recovery(simulation: Simulation) -> None:
+    """Declares up to half of a healthy network's validators gone, by mistake. After the recovery,
+    all honest nodes must commit again, and have every acknowledged transaction."""
+    honest = honest_known_nodes(simulation)
+    recovery = LostQuorum(simulation, honest)
+    if not recovery.run():
+        return
+    first = recovery.survivors[0]
+    is_level = partial(_all_run_at_one_tip, simulation, honest)
+    simulation.advance(STATUS_S)
+    require(simulation, is_level, first, "the nodes do not catch up after a quorum recovery")
+    if _submit_and_wait(simulation, recovery.survivors).state != "acknowledged":
+        description = "the survivors reject a transaction after a quorum recovery"
+        raise Violation("live", first, simulation.height(first), description)
+    require_acknowledged_on_chain(simulation, honest)
 
 
 def require_clean_shutdown(simulation: Simulation) -> None:

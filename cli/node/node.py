@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
@@ -35,7 +34,7 @@ from client.api import Client
 from client.builder import Network
 from client.errors import ApiError
 from client.files import write_atomically
-from client.genesis_file import MemberList, write_document
+from client.genesis_file import MemberList
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce, StorageDeclare
 from ledger.schema.identity import OrganizationEntry
@@ -114,7 +113,7 @@ def find_peers(options: ConnectionOptions) -> None:
         if directory.data_path.exists():
             with contextlib.closing(open_store(directory.data_path, genesis.hash)) as store:
                 check_store(store, found.checkpoint)
-        write_document(directory.members_path, to_document(found))
+        directory.save_members(found)
     height, block_hash = found.checkpoint.header.height, found.checkpoint.header.hash.hex()
     nodes = [each.id for each in found.members if each.node is not None]
     print_document(

@@ -19,7 +19,7 @@ from cli.connection import ConnectionOptions, base_url, connection_options, reso
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
 from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
-from node.operator.directory import Directory, describe_invalid, read_members
+from node.operator.directory import Directory, check_extends, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
 from node.validators.lost_quorum import Survivor, adopted_by, check_peers, record_seal
 from storage.integrity import open_store
@@ -89,8 +89,8 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
     checkpoint = statement.checkpoint
     if not checkpoint.recoveries:
         raise InvalidStatement(f"{file} is an ordinary checkpoint, not a recovery statement")
-    if saved is not None and saved.checkpoint.header.height > checkpoint.header.height:
-        raise InvalidStatement(f"the node already has a later checkpoint, {directory.members_path}")
+    if saved is not None:
+        check_extends(checkpoint, saved.checkpoint)
     if (seen := _seen_by_node(options, directory)) is None:
         print_progress("This node cannot check whether the validators declared gone are running.")
     else:
@@ -101,7 +101,7 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
             with _opened(directory, genesis) as survivor:
                 survivor.check_history(checkpoint)
                 survivor.blocks_of(statement)
-        write_document(directory.members_path, to_document(statement))
+        directory.save_members(statement)
     print_document(document, "installed the statement; start the node with medlock run")
 
 

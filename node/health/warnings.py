@@ -18,6 +18,7 @@ WarningCode = Literal[
     "validator.missing_key",
     "validator.own_content",
     "state.too_large",
+    "checkpoint.unsaved",
     "backup.missing",
     "backup.outdated",
     "disk.scarce",

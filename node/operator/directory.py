@@ -11,10 +11,19 @@ from pathlib import Path
 from typing import Final
 
 from chain.card import Card, check_card
+from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.lineage import Checkpoint
 from client.files import write_atomically
-from client.genesis_file import MemberList, load_card, load_genesis, load_members
+from client.genesis_file import (
+    MemberList,
+    load_card,
+    load_draft,
+    load_genesis,
+    load_members,
+    write_document,
+)
 from client.wallets.wallet import Wallet
 from node.operator.config import Loaded, NodeConfig, load
 from node.operator.errors import (
@@ -138,6 +147,19 @@ class Directory:
             return None
         return read_members(self.members_path, self.genesis())
 
+    def save_members(self, members: MemberList) -> None:
+        """Atomically replaces the saved member list. Raises `InvalidCheckpoint` unless the new
+        checkpoint extends the saved one, and `FileUnusable` if the file cannot be replaced."""
+        path = self.members_path
+        try:
+            if path.exists():
+                check_extends(members.checkpoint, load_draft(path).checkpoint)
+            write_document(path, to_document(members))
+        except InvalidMessage as error:
+            raise InvalidCheckpoint(f"{path}: {describe_invalid(error)}", origin=error) from None
+        except OSError as error:
+            raise file_error(path, error) from None
+
     def address(self) -> str | None:
         """Returns the address at which peers can reach this node, as given to `medlock init`, or
         None. It is used until the node announces an address on the chain."""
@@ -233,6 +255,25 @@ def read_members(path: Path, genesis: Genesis) -> MemberList:
         return load_members(path, genesis)
     except InvalidMessage as error:
         raise InvalidCheckpoint(f"{path}: {describe_invalid(error)}", origin=error) from None
+
+
+def check_extends(checkpoint: Checkpoint, saved: Checkpoint) -> None:
+    """Raises `InvalidCheckpoint` if `checkpoint` is older than the `saved` one or contradicts it.
+    An older one would let the validators that were replaced in between mislead the node again."""
+    if checkpoint.header.height < saved.header.height:
+        raise InvalidCheckpoint(
+            f"the node already has a later checkpoint, at height {saved.header.height}",
+            why="a checkpoint can only be replaced by one that extends it",
+            fix="restart the node with the checkpoint that it has, or get a more recent one",
+        )
+    try:
+        saved.check_history(checkpoint.header, checkpoint.lineage)
+    except InvalidMessage as error:
+        raise InvalidCheckpoint(
+            f"the new checkpoint's {error.cause}",
+            why="the two checkpoints belong to different histories",
+            fix="compare both with other members; only if DIR/members.json is wrong, move it away",
+        ) from None
 
 
 def read_card(path: Path) -> Card:

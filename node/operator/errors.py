@@ -344,7 +344,7 @@ class InvalidCheckpoint(OperatorError):
     why = "a checkpoint must be complete, and must follow from this network's genesis file"
     fix = (
         "get a new checkpoint from a member that you trust, with medlock chain checkpoint; for a "
-        "node, delete DIR/members.json and run medlock node find-peers"
+        "node, delete DIR/members.json, and run medlock node find-peers if it has lost its chain"
     )
 
 

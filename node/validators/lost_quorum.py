@@ -14,7 +14,7 @@ from chain.certificate import COMMIT, RECOVERY_VIEW, Certificate, Commit, Seal, 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.keys import Domain, SigningKey
+from chain.keys import Domain, SigningKey, payload, verify
 from chain.lineage import Checkpoint, LineageStep, Recovery, recovered
 from chain.transaction import Approval
 from chain.validators import ValidatorSet
@@ -39,10 +39,6 @@ class Adopted(Record, frozen=True):
     block: Block
     prepared: PreparedCertificate
     certificate: Certificate
-
-    def covers(self, other: PreparedCertificate) -> bool:
-        """Returns whether the block of `other` is this block, or cannot have been decided."""
-        return other.block_hash == self.block.header.hash or other.view <= self.prepared.view
 
 
 _SIGNED_HELP: Final = 'see "Complete a mistaken recovery" in docs/runbooks.md'
@@ -236,7 +232,7 @@ class Survivor:
         adopted = adopted_by(statement)
         # Every quorum includes a survivor, so a committed block is in some survivor's vote record.
         prepared = self._prepared if self._me in recovery.survivors else None
-        if prepared is not None and (adopted is None or not adopted.covers(prepared)):
+        if prepared is not None and self._could_lose(prepared, statement.checkpoint, adopted):
             raise RecoveryRefused(
                 f"this node has prepared block {height + 1} in view {prepared.view}, which is "
                 "later than the statement's last block"
@@ -245,6 +241,27 @@ class Survivor:
         if not self._execute(parent, recovery) == recovery.header == statement.checkpoint.header:
             raise InvalidStatement("the statement's block differs from what this node computes")
         return parent
+
+    def _could_lose(
+        self, prepared: PreparedCertificate, checkpoint: Checkpoint, adopted: Adopted | None
+    ) -> bool:
+        """Returns whether a quorum could decide the `prepared` block, although the statement with
+        this `checkpoint` and `adopted` block discards it."""
+        header, seals = checkpoint.header, checkpoint.certificate.seals
+        if adopted is not None:
+            header, seals = adopted.block.header, adopted.certificate.seals
+            if prepared.block_hash == header.hash or prepared.view <= adopted.prepared.view:
+                return False
+        # Prepares that earlier signers had sent can make this node prepare after they have signed.
+        # They will never send a Commit, so only the remaining validators could decide the block.
+        signed = payload(self._genesis.hash, Domain.RECOVERY, _sealed_bytes(header))
+        validators = self._tip.validators
+        signatures = {it.validator: it.signature for it in seals if it.validator != self._me}
+        silent = sum(
+            it.member in signatures and verify(it.public_key, signatures[it.member], signed)
+            for it in validators
+        )
+        return validators.n - silent >= validators.quorum
 
     def _check_record(self) -> None:
         """Raises `RecoveryRefused` if the vote record is lost or ahead of the stored chain, because
@@ -309,7 +326,7 @@ class Survivor:
         if key is None:
             fix = "restore keys/node.keys from the latest backup"
             raise RecoveryRefused("this node lacks its current consensus key", fix=fix)
-        signed = COMMIT.encode(Commit(header.height, RECOVERY_VIEW, header.hash))
+        signed = _sealed_bytes(header)
         seals = {each.validator: each for each in so_far.seals}
         seals[self._me] = Seal(self._me, key.sign(self._genesis.hash, Domain.RECOVERY, signed))
         return replace(_unsigned(header), seals=tuple(seals[each] for each in sorted(seals)))
@@ -327,6 +344,10 @@ class Survivor:
         raw = None if adopted is None else _ADOPTED.encode(adopted)
         members = queries.members(self._store.state)
         return MemberList(replace(checkpoint, lineage=lineage), members, raw)
+
+
+def _sealed_bytes(header: Header) -> bytes:
+    return COMMIT.encode(Commit(header.height, RECOVERY_VIEW, header.hash))
 
 
 def _unsigned(header: Header) -> Certificate:
@@ -362,12 +383,16 @@ def check_peers(
     if len(reached) >= seen["quorum"]:
         raise RecoveryRefused(
             f"this node can reach a quorum: {', '.join(reached)}",
-            fix="run medlock why-stalled, and remove lost validators by vote" if is_first else _SIGNED_HELP,
+            fix="run medlock why-stalled, and remove lost validators by vote"
+            if is_first
+            else _SIGNED_HELP,
         )
     for member, voter in reached.items():
         if member in gone:
             fix = "use --gone only for members whose nodes will never run again"
-            raise RecoveryRefused(f"{member} is not gone: its node is running", fix=fix if is_first else _SIGNED_HELP)
+            raise RecoveryRefused(
+                f"{member} is not gone: its node is running", fix=fix if is_first else _SIGNED_HELP
+            )
         if (voter["height"] or 0) > height:
             raise RecoveryRefused(f"{member} has committed a block after block {height}")
     if is_first:

@@ -27,6 +27,7 @@ COVERAGE_GOALS: Final[dict[str, str]] = {
     "rotated": "a block was signed with a rotated key",
     "change after view 0": "the validator set changed in a view above 0",
     "change during partition": "the validator set changed during a partition",
+    "quorum recovery": "the survivors of a lost quorum continued the chain with a statement",
     "chain ahead": "a block was added to a chain whose time was ahead of every node's clock",
     "hours later": "a block was decided hours after it was proposed",
 }
@@ -73,6 +74,9 @@ class CoverageTracker(Observer):
 
     def committed(self, machine: Machine, committed: Committed) -> None:
         self.reached.add("committed")
+        if committed.certificate.is_recovery:
+            self.reached.add("quorum recovery")
+            return
         if committed.certificate.view >= 1:
             self.reached.add("view 1")
         if not committed.transaction_ids:

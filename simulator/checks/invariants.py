@@ -185,7 +185,8 @@ class NoEquivocation(Invariant):
 
 class Certified(Invariant):
     """Invariant S5: a committed block is signed by a quorum of the validators at its height, and
-    its header has the hashes of the validator sets for that height and the next."""
+    its header has the hashes of the validator sets for that height and the next. Half of the
+    validators suffice for the blocks of a recovery statement that the node has installed."""
 
     name = "S5"
 
@@ -209,14 +210,19 @@ class Certified(Invariant):
             return
         self._verified.add(fingerprint)
         commit = Commit(certificate.height, certificate.view, certificate.block_hash)
-        signed = payload(self.simulation.genesis.hash, Domain.COMMIT, COMMIT.encode(commit))
+        installed = machine.later_members.checkpoint.recoveries if machine.later_members else ()
+        is_recovery = certificate.is_recovery and any(
+            header.hash in {each.header.hash, each.header.parent_hash} for each in installed
+        )
+        domain = Domain.RECOVERY if is_recovery else Domain.COMMIT
+        signed = payload(self.simulation.genesis.hash, domain, COMMIT.encode(commit))
         keys = {each.member: each.public_key for each in validators.at(height)}
         valid = {
             seal.validator
             for seal in certificate.seals
             if seal.validator in keys and is_signed(keys[seal.validator], seal.signature, signed)
         }
-        needed = quorum_of(len(keys))
+        needed = (len(keys) + 1) // 2 if is_recovery else quorum_of(len(keys))
         if len(valid) < needed:
             self.fail(
                 machine.name,

@@ -28,6 +28,7 @@ from node.blocks.mempool import Mempool, MempoolLimits
 from node.health.metrics import Metrics
 from node.member import MemberNode, Parts
 from node.node_backend import NodeBackend
+from node.operator.directory import check_extends
 from node.operator.software import installed_software
 from node.process.peer_events import PeerEvents
 from simulator.runtime.clocks import InlineWorkers, MachineClock
@@ -281,6 +282,17 @@ class Machine:
         """Opens the vote record's store on the simulated disk `device`, without a running node."""
         return VoteStore(VOTES, MachineDisk(device, Power(_never)), self.log_half_bytes)
 
+    def stopped_store(self) -> Store:
+        """Opens the ledger store without a running node, as an operator's command does."""
+        power = Power(_never)
+        return self._open_store(power, MachineDisk(self.device, power))
+
+    def save_members(self, members: MemberList) -> None:
+        """Replaces the member list and checkpoint, like `Directory.save_members`."""
+        if self.later_members is not None:
+            check_extends(members.checkpoint, self.later_members.checkpoint)
+        self.later_members = members
+
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
         """Opens the stores and assembles a node, as the daemon does.
 
@@ -312,6 +324,7 @@ class Machine:
             api_workers,
             metrics,
             later_members=self.later_members,
+            save_members=self.save_members,
             software=self.release,
         )
         process.endpoint.slowness = self.slowness
@@ -457,6 +470,12 @@ class Machine:
         """Whether the machine's synced data is undamaged, in which case its node must be able to
         start."""
         return not (self.damaged or self.ledger.corrupted)
+
+    @property
+    def is_before_checkpoint(self) -> bool:
+        """Whether the node must fetch blocks up to its checkpoint before it can vote."""
+        saved = self.later_members
+        return saved is not None and self.height < saved.checkpoint.header.height
 
     @property
     def height(self) -> int:

@@ -22,6 +22,7 @@ from simulator.run import (
     DecisionViews,
     Outcome,
     conclude,
+    draw_quorum_recovery,
     heal_core,
     honest_known_nodes,
     require_clean_shutdown,
@@ -182,6 +183,7 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
         core = heal_core(simulation)
         require_liveness(simulation, core, views)
         require_convergence(simulation)
+        draw_quorum_recovery(simulation)
         require_clean_shutdown(simulation)
 
 

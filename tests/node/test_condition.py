@@ -58,6 +58,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "quorum.out_of_reach",
         "2 validators are connected",
     ),
+    "sealed": (replace(HEALTHY, sealed_height=7), "votes.sealed", "statement for block 7"),
     "no statement": (
         replace(HEALTHY, in_reach=2, needs_statement="get it from a"),
         "quorum.recovered",

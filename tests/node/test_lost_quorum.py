@@ -43,13 +43,10 @@ from node.operator.errors import (
 )
 from node.validators.lost_quorum import Adopted, Survivor, adopted_by, check_peers
 from node.validators.sets import check_store
-from simulator.checks.invariants import INVARIANTS, Certified
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed
 from tests.support.signatures import BLANK_SIGNATURE
 
-ALL_BUT_CERTIFIED = [each for each in INVARIANTS if each is not Certified]
-"""All invariants but the one that a quorum signs each block. They include no equivocation."""
 _ADOPTED = Codec[Adopted](Adopted, name="adopted", bytes_max=1 << 20)
 _ENTRY = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=1 << 20)
 
@@ -57,7 +54,7 @@ _ENTRY = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=1 << 20)
 @pytest.fixture
 def network() -> Iterator[Simulation]:
     """Four validators at height 1."""
-    with Simulation(4, invariants=ALL_BUT_CERTIFIED) as simulation:
+    with Simulation(4) as simulation:
         simulation.start()
         commit(simulation, "a", *"abcd")
         yield simulation
@@ -212,7 +209,7 @@ def test_block_that_only_a_lost_validator_committed_is_adopted(
 @pytest.mark.parametrize("seed", range(4))
 def test_loss_at_any_moment_keeps_every_acknowledged_transaction(seed: int) -> None:
     n = (4, 7)[seed % 2]
-    with Simulation(n, seed, invariants=ALL_BUT_CERTIFIED) as network:
+    with Simulation(n, seed) as network:
         rng = network.streams["clients"]
         gone = "".join(rng.sample(network.names, n // 2))
         alive = "".join(each for each in network.names if each not in gone)
@@ -245,7 +242,7 @@ def test_loss_at_any_moment_keeps_every_acknowledged_transaction(seed: int) -> N
 
 def test_adopted_block_may_already_remove_the_validator_that_is_gone() -> None:
     """The statement then changes no validator, so later lineages have only its parent."""
-    with Simulation(2, invariants=ALL_BUT_CERTIFIED) as network:
+    with Simulation(2) as network:
         network.start()
         name = b"remove b".ljust(16)
         opening = ProposalOpen(name, ValidatorRemove("b", forced=True))
