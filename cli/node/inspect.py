@@ -13,7 +13,9 @@ from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
 
 @click.command()
 @node_directory
-@click.option("--deep", is_flag=True, help="Also read and hash every attachment.")
+@click.option(
+    "--deep", is_flag=True, help="Also read the whole chain, the keys and all attachments."
+)
 @json_option
 def inspect(path: Path, *, deep: bool) -> int:
     """Checks the node's chain, vote record and attachments. Exits with code 7 if any is damaged."""

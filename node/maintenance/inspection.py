@@ -18,8 +18,9 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
 from node.blocks.objects import connect, fix_for
-from node.operator.directory import Directory
-from node.operator.errors import store_error
+from node.operator.directory import Directory, read_members
+from node.operator.errors import OperatorError, store_error
+from node.operator.keys import SERVICE_WALLET
 from storage.attachments import AttachmentStore
 from storage.disk import UnchangedDisk
 from storage.errors import AttachmentDamaged, ObjectStoreProblem, StoreDamaged, StoreProblem
@@ -37,7 +38,7 @@ LISTED_MAX: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The result of checking the chain, votes or attachments. `problem` is None if intact."""
+    """The result of checking one part of a node's directory. `problem` is None if intact."""
 
     name: str
     found: dict[str, Any]
@@ -48,9 +49,10 @@ class Part:
 def inspect_directory(
     directory: Directory, progress: Callable[[int], None], *, deep: bool = False
 ) -> list[Part]:
-    """Checks the chain, vote record and attachments. With `deep`, also reads the contents of the
-    attachments, and calls `progress` with the number of steps done, out of `STEPS`."""
-    chain = _chain(directory, directory.genesis())
+    """Checks the chain, vote record, checkpoint and attachments. With `deep`, also reads the whole
+    of both databases, the keys and the contents of the attachments, and calls `progress` with the
+    number of steps done, out of `STEPS`."""
+    chain = _chain(directory, directory.genesis(), deep=deep)
     attachments = _attachments(directory, progress, deep=deep)
     found, warnings = attachments.found, []
     if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
@@ -65,11 +67,38 @@ def inspect_directory(
         )
     if warnings:
         found["warning"] = " ".join(warnings)
-    return [chain, _votes(directory), attachments]
+    parts = [chain, _votes(directory)]
+    if directory.members_path.exists():
+        parts.append(_checkpoint(directory))
+    if deep and directory.has_node():
+        parts.append(_keys(directory))
+    return [*parts, attachments]
+
+
+def _checkpoint(directory: Directory) -> Part:
+    try:
+        saved = read_members(directory.members_path, directory.genesis())
+    except OperatorError as error:
+        return Part("checkpoint", {}, error.cause, error.fix)
+    return Part("checkpoint", {"height": saved.checkpoint.header.height}, None)
+
+
+def _keys(directory: Directory) -> Part:
+    """Decrypts the keys that the node needs to start, which also authenticates their files."""
+    config = directory.load_config({}, os.environ).config
+    if not directory.has_passphrase(config):
+        return Part("keys", {"contents": "not read, because the passphrase file is missing"}, None)
+    try:
+        directory.load_keys(config)
+        if (directory.keys_path / SERVICE_WALLET).exists():
+            directory.load_wallet(config)
+    except OperatorError as error:
+        return Part("keys", {}, error.cause, error.fix)
+    return Part("keys", {}, None)
 
 
 @contextmanager
-def _database(directory: Directory, path: Path) -> Iterator[LevelKeyValues]:
+def _database(directory: Directory, path: Path, *, deep: bool) -> Iterator[LevelKeyValues]:
     # LevelDB may start a compaction, which can be too large for a temporary directory in memory.
     has_room = shutil.disk_usage(directory.path).free >= SCRATCH_BYTES_MIN
     parent = directory.path if has_room and os.access(directory.path, os.W_OK) else None
@@ -77,16 +106,19 @@ def _database(directory: Directory, path: Path) -> Iterator[LevelKeyValues]:
         tempfile.TemporaryDirectory(prefix="medlock-inspect-", dir=parent) as scratch,
         closing(LevelKeyValues.open_unchanged(path, Path(scratch))) as pairs,
     ):
+        if deep:
+            # LevelDB verifies a checksum only when it reads that part of a table.
+            deque(pairs.scan(b"", None), maxlen=0)
         yield pairs
 
 
-def _chain(directory: Directory, genesis: Genesis) -> Part:
+def _chain(directory: Directory, genesis: Genesis, *, deep: bool) -> Part:
     path = directory.data_path
     if not path.exists():
         return Part("chain", {}, None, "the node has not run yet")
     try:
         with (
-            _database(directory, path) as pairs,
+            _database(directory, path, deep=deep) as pairs,
             closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
         ):
             tip = store.tip()
@@ -140,7 +172,7 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
         return Part("attachments", found, None, "the node has not run yet")
     try:
         with (
-            _database(directory, source / "index") as pairs,
+            _database(directory, source / "index", deep=deep) as pairs,
             closing(
                 AttachmentStore.open(source, lambda: 0, disk=UnchangedDisk(), pairs=pairs)
             ) as attachments,

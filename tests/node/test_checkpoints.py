@@ -2,16 +2,18 @@
 
 import dataclasses
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from client.genesis_file import MemberList
+from client.genesis_file import MemberList, load_members
 from client.verifier import NotVerified, verify_receipt
 from node.assembly import assemble
 from node.backend import NotReady
 from node.maintenance.chain_verification import verify_chain
+from node.operator.directory import Directory
 from node.operator.errors import InvalidCheckpoint, VerificationFailed
 from node.validators.sets import check_store
 from simulator.simulation import Simulation
@@ -197,3 +199,65 @@ def test_node_uses_the_saved_peers_until_the_checkpoint_and_then_takes_part() ->
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
         simulation.crash("b")
         grow(simulation, simulation.height("a") + 1)
+
+
+# A node's own checkpoint.
+
+
+@pytest.mark.guarantee("G8")
+def test_node_that_lost_its_chain_does_not_follow_former_validators() -> None:
+    with Simulation(4) as real:
+        rotated_history(real)
+        real.crash("d")
+        real.wipe("d")
+    with Simulation(4, invariants=()) as forgers:
+        forgers.machines["d"].later_members = real.machines["d"].later_members
+        forgers.start()
+        grow(forgers, 3)
+        forgers.advance(10)
+        assert forgers.height("d") == 0
+
+
+def test_own_checkpoint_survives_failed_saves_crashes_and_syncing_again(tmp_path: Path) -> None:
+    directory = Directory(tmp_path / "unwritable until it exists")
+    with Simulation(4) as simulation:
+        machine = simulation.machines["d"]
+        machine.save_members = directory.save_members
+
+        def warnings() -> list[str]:
+            simulation.advance(11)
+            return [each.code for each in machine.process.node.health.warnings()]
+
+        rotated_history(simulation)
+        simulation.crash("d")
+        simulation.start("d")
+        assert warnings() == ["checkpoint.unsaved"]
+        directory.path.mkdir()
+        assert warnings() == []
+        assert (
+            load_members(directory.members_path, simulation.genesis).checkpoint.header.height == 1
+        )
+        simulation.membership.rotate("b")
+        assert warnings() == []
+        machine.later_members = load_members(directory.members_path, simulation.genesis)
+        assert machine.later_members.checkpoint.header.height == simulation.height("a") > 3
+        simulation.crash("d")
+        simulation.wipe("d", "data")
+        directory.members_path.unlink()
+        simulation.start("d")
+        assert (warnings(), simulation.height("d")) == ([], simulation.height("a"))
+        assert not directory.members_path.exists(), "known changes are not saved again"
+
+
+def test_saved_checkpoint_is_only_ever_extended(real: History, tmp_path: Path) -> None:
+    directory, forged = Directory(tmp_path), History(tmp_path / "forged", "...xxx")
+    directory.save_members(real.members_at(4))
+    for other in (real.members_at(3), forged.members_at(4), forged.members_at(6)):
+        with pytest.raises(InvalidCheckpoint, match=r"later checkpoint|contradicts"):
+            directory.save_members(other)
+    assert load_members(directory.members_path, GENESIS) == real.members_at(4)
+    for height in (4, 5, 8):
+        directory.save_members(real.members_at(height))
+    directory.members_path.write_text("{")
+    with pytest.raises(InvalidCheckpoint, match="not valid JSON"):
+        directory.save_members(real.members_at(10))

@@ -41,8 +41,10 @@ from node.operator.errors import (
     RecoveryRefused,
     VerificationFailed,
 )
-from node.validators.lost_quorum import Adopted, Survivor, adopted_by, check_peers
+from node.validators.lost_quorum import Adopted, Survivor, adopted_by, check_peers, record_seal
 from node.validators.sets import check_store
+from simulator.consortium import PARAMETERS
+from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed
 from tests.support.signatures import BLANK_SIGNATURE
@@ -81,13 +83,11 @@ def survivor(network: Simulation, name: str) -> Survivor:
     return Survivor(name, network.genesis, machine.process.store, votes)
 
 
-def administrator(name: str) -> tuple[bytes, SigningKey]:
-    return name.encode().ljust(16, b"."), SigningKey(name.encode().ljust(32, b"a"))
-
-
 def sign(network: Simulation, name: str, draft: MemberList, signer: str = "") -> MemberList:
     keys, now_ms = network.machines[name].keyring.held, network.signing_ms(name)
-    return survivor(network, name).sign(draft, keys, administrator(signer or name), now_ms)
+    return survivor(network, name).sign(
+        draft, keys, network.consortium.administrator(signer or name), now_ms
+    )
 
 
 def statement_of(network: Simulation, signers: str = "ab", gone: str = "cd") -> MemberList:
@@ -273,6 +273,81 @@ def test_adopted_block_may_already_remove_the_validator_that_is_gone() -> None:
         later.verify(network.genesis)
 
 
+def sign_and_reboot(network: Simulation, name: str, draft: MemberList) -> MemberList:
+    machine, signed = network.machines[name], sign(network, name, draft)
+    network.crash(name)
+    record_seal(machine.vote_store(machine.device), signed)
+    machine.lose_power("lost")
+    network.start(name)
+    return signed
+
+
+@pytest.mark.guarantee("G9")
+def test_signer_is_bound_to_one_statement_until_the_chain_continues(network: Simulation) -> None:
+    lose(network)
+    first = sign_and_reboot(network, "a", statement_of(network, "a"))
+    network.advance(8)
+    assert "votes.sealed" in reasons(network, "a")
+    assert statement_of(network, "a") == first, "a lost file can be created again"
+    for signers, gone in (("a", "bd"), ("a", "d"), ("ba", "cd")):
+        with pytest.raises(RecoveryRefused, match="already signed the statement 2:"):
+            statement_of(network, signers, gone)
+    network.start("c")
+    network.submit("a")
+    network.advance(20)
+    assert set(network.heights().values()) == {1}
+    network.start("d")
+    commit(network, "b", *"acd")
+    lose(network, "d")
+    commit(network, "a", *"bc")
+
+
+def test_first_signer_must_reach_every_survivor(network: Simulation) -> None:
+    lose(network)
+    with pytest.raises(RecoveryRefused, match="c must sign too"):
+        check_peers(seen_by(network, "a"), "a", None, "d")
+
+
+def test_votes_cast_before_signing_do_not_block_the_last_signer() -> None:
+    with Simulation(5, parameters=replace(PARAMETERS, timeout_base_ms=8_000)) as network:
+        network.start()
+        commit(network, "a", *"bcde")
+        lose(network, "e")
+        network.drop(Filter({"message": "prepare", "source": "d"}))
+        network.submit("a")
+        network.advance(0.3)
+        draft = statement_of(network, "a", "de")
+        one = sign_and_reboot(network, "a", draft)
+        two = sign_and_reboot(network, "b", one)
+        network.heal()
+        network.advance(3)
+        lose(network, "d")
+        certificate = two.checkpoint.certificate
+        seals = (certificate.seals[0], replace(certificate.seals[0], validator="b"))
+        forged = replace(two.checkpoint, certificate=replace(certificate, seals=seals))
+        for weak in (one, replace(two, checkpoint=forged)):
+            with pytest.raises(RecoveryRefused, match="this node has prepared block 2"):
+                sign(network, "c", weak)
+        install(network, sign(network, "c", two), "abc")
+        commit(network, *"abc")
+
+
+def test_own_checkpoint_keeps_the_statement(network: Simulation) -> None:
+    lose(network)
+    install(network, statement := statement_of(network))
+    network.machines["a"].later_members = None
+    network.membership.rotate("a")
+    network.until(lambda: not network.membership.pending)
+    network.advance(1)
+    saved = network.machines["b"].later_members.checkpoint
+    saved.verify(network.genesis)
+    assert saved.header.next_validators_hash == network.validators.current.hash
+    assert saved.recoveries == statement.checkpoint.recoveries
+    assert network.machines["a"].later_members is None, "it would not verify at the next start"
+    (warning,) = network.machines["a"].process.node.health.warnings()
+    assert "no longer has a recovery statement" in warning.cause
+
+
 def test_suspended_member_cannot_sign(tmp_path: Path) -> None:
     chain = Chain(tmp_path)
     name = b"suspend".ljust(16)
@@ -331,6 +406,7 @@ def test_forged_or_weak_statement_changes_nothing(network: Simulation) -> None:
         approvals = (recovery.approvals[0], Approval(principal, key.public, signature))
         return replace(checkpoint, recoveries=(replace(recovery, approvals=approvals),))
 
+    administrator = network.consortium.administrator
     unsigned = replace(recovery.approvals[1], signature=BLANK_SIGNATURE)
     forgeries = [
         half.checkpoint,

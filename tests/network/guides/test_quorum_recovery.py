@@ -119,6 +119,12 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
     play(shell, compare, A, B)
     play(shell, create, A)
     assert "has not signed" in shell.run(f"medlock quorum install statement.json --dir {A} --yes")
+    # After a reboot, the signer does not vote, and can only create the same statement again.
+    start(shell, A)
+    await_status(shell, A, "votes.sealed")
+    again = create[0].command.replace("$DIR", A).replace("statement.json", "again.json")
+    until(lambda: "signed again.json" in shell.run(f"{again} --yes"), "the second signature")
+    assert not shell.run("cmp statement.json again.json")
     play(shell, countersign, B)
     play(shell, install, A, B)
     play(shell, finish, A, B)
@@ -144,6 +150,8 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
     await_status(shell, NEW[1], ", ".join(validators))
     medlock(shell, f"stop --dir {B}")
     decide(shell, "parameters propose term_blocks=600", (A, *NEW))
+    inspected = medlock(shell, f"inspect --deep --dir {B}")
+    assert inspected["checkpoint"]["height"] in inspected["chain"]["validator_changes"][1:]
     medlock(shell, f"chain export -o chain.bin --dir {NEW[1]}")
     verify = "chain verify chain.bin --genesis genesis.json"
     assert "get it from an operator of hospital-a or hospital-b" in shell.run(f"medlock {verify}")

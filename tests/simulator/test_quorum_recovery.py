@@ -1,0 +1,28 @@
+"""The simulator's quorum recovery, in which signers reboot and the lost validators return."""
+
+import pytest
+
+from simulator.cluster import Violation
+from simulator.run import require_quorum_recovery
+from simulator.simulation import Simulation
+
+
+def recover(n: int, seed: int) -> None:
+    with Simulation(n, seed) as simulation:
+        simulation.start()
+        simulation.submit()
+        simulation.advance(2)
+        require_quorum_recovery(simulation)
+
+
+@pytest.mark.guarantee("G9")
+@pytest.mark.parametrize("n", [2, 4, 5, 6, 7])
+def test_mistaken_recovery_leaves_one_chain(n: int) -> None:
+    recover(n, seed=n)
+
+
+def test_fork_is_found_if_signers_forget_their_seals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simulator.faults.lost_quorum.record_seal", lambda *_: None)
+    with pytest.raises(Violation, match=r"S1 .* the node committed \w+, but"):  # noqa: PT012
+        for seed in range(20):
+            recover(6, seed)
