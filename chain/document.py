@@ -277,7 +277,8 @@ def _struct_schema(
         "required": required,
         "additionalProperties": False,
     }
-    if isinstance(kind, inspect.StructType) and not kind.array_like:
+    # Only the web app's self-contained schemas describe the binary form.
+    if components is None and isinstance(kind, inspect.StructType) and not kind.array_like:
         described["x-encoded-by-name"] = True
     # A second type with the same name stays inline.
     if components is None or components.setdefault(title, described) != described:

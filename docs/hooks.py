@@ -13,7 +13,7 @@ import click
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 
-from chain.genesis import PARAMETER_RANGES
+from chain.genesis import FIXED_PARAMETERS, PARAMETER_RANGES
 from cli.main import cli, walk
 from ledger.codes import INVALID, REJECTIONS
 from ledger.rules import RULES, TABLES
@@ -85,6 +85,10 @@ def settings() -> Iterator[str]:
     yield table(
         "Parameter | Minimum | Maximum | Description",
         ((f"`{name}`", *allowed) for name, allowed in PARAMETER_RANGES.items()),
+    )
+    yield "Only the genesis file sets these switches, to 0 or 1."
+    yield table(
+        "Parameter | If it is 1", ((f"`{name}`", it) for name, it in FIXED_PARAMETERS.items())
     )
 
 

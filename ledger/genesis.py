@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 
 from chain.errors import InvalidMessage, Rejected
-from chain.genesis import Genesis
+from chain.genesis import GENESIS, Genesis
+from ledger.additions import in_version
 from ledger.governance.organizations import add_member, check_joining
 from ledger.schema.identity import PARAMETERS, VALIDATOR_SET
 from ledger.state import Overlay, decoded
-from ledger.versions import rule_set
+from ledger.versions import RULE_SETS, rule_set
 
 
 class _Empty:
@@ -21,10 +22,13 @@ class _Empty:
 def genesis_writes(genesis: Genesis) -> dict[bytes, bytes]:
     """Returns the initial state for a genesis file that has passed `check_genesis`.
 
-    Raises `InvalidMessage` if its rules version is not supported, or if a principal's id is
-    reserved for an organization.
+    Raises `InvalidMessage` if its rules version is too new, if it uses an addition of a later
+    version, or if a principal's id is reserved for an organization.
     """
-    rule_set(genesis.parameters.rules_version)
+    version = genesis.parameters.rules_version
+    # An import starts from genesis even if this software no longer executes the first rules.
+    rule_set(max(version, min(RULE_SETS)))
+    in_version(GENESIS, version).encode_checked(genesis)
     state = Overlay(decoded(_Empty()))
     for index, member in enumerate(genesis.members):
         try:

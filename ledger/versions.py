@@ -1,7 +1,8 @@
 """The rules versions that this software includes (docs/adr/0048).
 
 The state specifies the version for the next block. A published version must never change: nodes
-running different software execute the same blocks with it, and all later software replays them.
+running different software execute the same blocks with it. A release includes its own version and
+the previous one.
 """
 
 from collections.abc import Callable
@@ -10,6 +11,7 @@ from typing import Final, NamedTuple
 from chain.codec import Codec
 from chain.errors import InvalidMessage
 from ledger.actions import ACTION, Action
+from ledger.additions import in_version
 from ledger.rules import RULES, Rules
 from ledger.wellformed import check_action
 
@@ -27,7 +29,9 @@ class RuleSet(NamedTuple):
     rules: Rules
 
 
-RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
+RULE_SETS: Final[dict[int, RuleSet]] = {
+    1: RuleSet("0.1.0", in_version(ACTION, 1), check_action, RULES)
+}
 """Maps each rules version that this software supports to its rules. No ledger rule may read this
 mapping, because it differs between nodes that run different software."""
 
@@ -36,6 +40,6 @@ def rule_set(version: int) -> RuleSet:
     """Returns the rules for `version`, or raises `InvalidMessage` if this software lacks them."""
     found = RULE_SETS.get(version)
     if found is None:
-        cause = f"this software supports rules up to version {max(RULE_SETS)}, not {version}"
+        cause = f"this software supports rules {min(RULE_SETS)} to {max(RULE_SETS)}, not {version}"
         raise InvalidMessage("rules.unknown_version", "parameters.rules_version", cause)
     return found

@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec import structs
 
-from chain.codec import default_of
+from chain.codec import Record, default_of
 from gateway.database import Primary
 from gateway.plugin import extension_of
 from ledger.rules import TABLES
@@ -45,7 +45,10 @@ def record_line(node: ast.ClassDef) -> str:
 
 
 def default_lines(record: type) -> Iterator[str]:
-    """Lists the defaults, because the binary encoding omits them."""
+    """Lists the defaults of `record` and its subclasses, which the binary encoding omits."""
+    for each in record.__subclasses__():
+        if each.__module__.partition(".")[0] in PACKAGES and each.__module__ != "ledger.additions":
+            yield from default_lines(each)
     for field in structs.fields(record):
         if not field.required:
             yield f"default {record.__name__}.{field.name}: {default_of(field)!r}"
@@ -59,7 +62,7 @@ def names_in(path: Path) -> Iterator[str]:
                 yield from (f"{kind} {text}" for kind, it in STRINGS.items() if it.fullmatch(text))
             case ast.ClassDef(bases=[ast.Name("Record" | "Redacted"), *_]):
                 yield record_line(node)
-                yield from default_lines(getattr(import_module(module), node.name))
+                import_module(module)  # `default_lines` finds only imported records.
             case ast.ClassDef(body=body) if module.startswith("gateway."):
                 if any(
                     ast.unparse(it).startswith("name =")
@@ -85,6 +88,7 @@ def migration_lines(schema: Primary) -> Iterator[str]:
 def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
     paths = (path for each in PACKAGES for path in (ROOT / each).rglob("*.py"))
     found = {line for path in paths for line in names_in(path)}
+    found |= set(default_lines(Record))
     found |= {f"state {each.prefix.decode()}" for each in TABLES.values()}
     found |= {f"route {it.path} {it.method}" for it in (*ROUTES, *extension_of(Mock()).routes)}
     if request.config.getoption("--rewrite-transcripts"):

@@ -8,6 +8,7 @@ from msgspec.structs import astuple, replace
 
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, check_parameters
+from ledger.additions import added_after
 from ledger.queries import highest_parameters_in, parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
@@ -31,8 +32,9 @@ def changed(present: Parameters, subject: ParametersChange) -> Parameters:
 def check_change(request: Request, subject: ParametersChange, field: str) -> None:
     """Rejects parameters that would be invalid in a genesis file. Each vote repeats this check,
     because another proposal may have changed related parameters in the meantime."""
+    hidden = added_after(request.parameters.rules_version)
     for index, each in enumerate(subject.values):
-        if each.name not in PARAMETER_RANGES:
+        if each.name not in PARAMETER_RANGES or (Parameters, each.name) in hidden:
             raise Rejected("parameters.not_changeable", f"{field}.values[{index}].name")
         if each.value == TESTNET_PARAMETERS.get(each.name):
             raise Rejected("parameters.out_of_range", f"{field}.values.{each.name}")

@@ -15,6 +15,7 @@ from chain.lineage import check_step, recovered
 from chain.merkle import MerkleTree
 from chain.transaction import SIGNED
 from chain.validators import ValidatorSet
+from ledger.versions import RULE_SETS
 from node.assembly import begin_chain
 from node.blocks.chain_file import ChainEntry, ChainReader, export_frames
 from node.maintenance.chain_verification import execute_export
@@ -95,7 +96,8 @@ class ChainImport:
         """Explains why the imported state does not match the last block, by raising
         `VerificationFailed` for its first incorrect entry.
 
-        Finding that entry requires executing all blocks. `progress` is called with each height.
+        Finding that entry requires executing all blocks, so it is not named if this software no
+        longer has their rules. `progress` is called with each height.
         """
         store, genesis, last = self._store, self._genesis, self.tip.height
 
@@ -106,7 +108,8 @@ class ChainImport:
                 yield frame
 
         checkpoint = None if self._members is None else self._members.checkpoint
-        execute_export(ChainReader(frames()), genesis, None, checkpoint, store.path)
+        if genesis.parameters.rules_version in RULE_SETS:
+            execute_export(ChainReader(frames()), genesis, None, checkpoint, store.path)
         raise VerificationFailed(f"the state does not match block {last}")
 
     def how_to_continue(self) -> str:

@@ -338,6 +338,16 @@ class UpgradeRequired(OperatorError):
     fix = "upgrade Medlock and restart the node; it will continue with the same store"
 
 
+class RulesRetired(OperatorError):
+    number, code, kind = "E039", "software.too_new", Kind.MISCONFIGURED
+    cause = "these blocks require an earlier version of Medlock"
+    why = "a release executes only its own rules version and the previous one; nothing is damaged"
+    fix = (
+        "execute these blocks with the release that wrote them; to join a network that has newer "
+        "rules by now, move data/ away and run medlock chain import"
+    )
+
+
 class InvalidCheckpoint(OperatorError):
     number, code, kind = "E038", "checkpoint.unusable", Kind.MISCONFIGURED
     cause = "the checkpoint cannot be used"

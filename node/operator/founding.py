@@ -10,6 +10,7 @@ import msgspec
 from chain.card import Card
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters, check_genesis
+from ledger.versions import RULE_SETS
 from node.operator.directory import describe_invalid
 from node.operator.errors import InvalidMemberCard
 
@@ -46,7 +47,9 @@ def make_genesis(
     if not voting:
         raise InvalidMemberCard("no card includes a node, so there would be no validator")
     try:
-        agreed = msgspec.structs.replace(NEW_NETWORK, **parameters)
+        agreed = msgspec.structs.replace(
+            NEW_NETWORK, **{"rules_version": max(RULE_SETS), **parameters}
+        )
         made = Genesis(chain_id, time_ms, agreed, members, first_proposer or voting[0])
         # Struct constructors do not check types, so validate by converting back and forth.
         made = msgspec.convert(msgspec.to_builtins(made, builtin_types=(bytes,)), Genesis)

@@ -9,7 +9,7 @@ from chain.text import fingerprint
 from ledger.schema.consortium import ActivationEntry
 from ledger.versions import RULE_SETS
 from node.health.warnings import NodeWarning
-from node.operator.errors import UpgradeRequired
+from node.operator.errors import RulesRetired, UpgradeRequired
 from p2p.mesh import PeerView
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
@@ -29,13 +29,16 @@ def installed_software() -> SoftwareVersion:
 def check_software(
     software: SoftwareVersion, version: int, activation: ActivationEntry | None
 ) -> None:
-    """Raises `UpgradeRequired` if `software` does not support `version`, the rules version that the
-    next block requires. `activation` is the rules upgrade that the members last approved."""
+    """Raises `UpgradeRequired` if `software` is too old for `version`, the rules version that the
+    next block requires, or `RulesRetired` if it is too new. `activation` is the rules upgrade that
+    the members last approved."""
     if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
             needs = _needs(activation)
         raise UpgradeRequired(f"{needs}; install that software version and start the node again")
+    if version < min(RULE_SETS):
+        raise RulesRetired(f"this software no longer executes version {version} of the rules")
 
 
 def warnings_of(

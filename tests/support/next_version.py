@@ -1,8 +1,8 @@
 """A hypothetical next software version, with version 2 of the rules, wire format and store.
 
-    python -m tests.support.next_version run --dir DIR
+`next_release` runs it as a program, and also adds a parameter, a field and a role.
 
-runs that version's `medlock` command. Its rules add one action and one stricter check, its
+Its rules add one action and one stricter check, its
 transaction batches add one field, and its store adds one key.
 """
 
@@ -101,10 +101,3 @@ def installed() -> Iterator[None]:
         ):
             stack.enter_context(change)
         yield
-
-
-if __name__ == "__main__":
-    from medlock.__main__ import main
-
-    with installed():
-        main()

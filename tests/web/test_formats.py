@@ -2,12 +2,15 @@
 
 from typing import Any
 
+from msgspec import msgpack
 from playwright.sync_api import Page
 
 from chain.document import to_document
 from client.crypto.content import padded_size
 from client.crypto.note import open_note
 from client.crypto.sealing import new_private_key, open_sealed, seal
+from ledger.actions import ACTION
+from ledger.schema.consortium import ProposalOpen, RulesActivate
 from tests.support.randomness import random_bytes
 from tests.web.checks import loaded
 from tests.web.harness import Consortium, Devices
@@ -66,3 +69,20 @@ def test_commits_an_action_with_a_note(devices: Devices, consortium: Consortium)
         == note_text
         == "Grüße"
     )
+
+
+def test_trailing_defaults_are_omitted_as_in_python(devices: Devices) -> None:
+    actions = [
+        ProposalOpen(bytes(16), RulesActivate(2, "0.2", 0, forced=False, at_ms=at))
+        for at in (None, 0)
+    ]
+    raws = [ACTION.encode(each) for each in actions]
+    tag, proposal, subject = msgpack.decode(raws[0][1:])
+    bad = [b"\1" + msgpack.encode([tag, proposal, subject + more]) for more in ([None], [1, 1])]
+    decoded = run(
+        devices.open(None),
+        "return Promise.all(given.map((it) => lib.decodeAction(lib.fromHex(it)).catch(String)))",
+        [each.hex() for each in raws + bad],
+    )
+    assert decoded[:2] == list(map(to_document, actions))
+    assert all("explicit default or an unknown trailing field" in each for each in decoded[2:])

@@ -18,6 +18,7 @@ from chain.document import to_document
 from client.files import write_atomically
 from client.genesis_file import save_genesis, write_document
 from client.wallets.wallet import save_wallet
+from ledger.versions import RULE_SETS
 from node.api.routes import blocks as routes
 from node.blocks import chain_file
 from node.operator.directory import Directory
@@ -99,6 +100,17 @@ def test_import_equals_a_replay_and_never_overwrites_a_chain(
     assert medlock.run("chain", "verify", "export", "--dir", directory.path).code == 0
     assert run(medlock, directory, chain.export().read()).error["number"] == "E081"
     assert_equals_replay(directory, chain)
+
+
+def test_history_under_retired_rules_is_imported_but_not_executed(
+    medlock: Terminal, directory: Directory, chain: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for version in (2, 3):
+        monkeypatch.setitem(RULE_SETS, version, RULE_SETS[1])
+    monkeypatch.delitem(RULE_SETS, 1)
+    assert run(medlock, directory, chain.export().read()).code == 0
+    verified = medlock.run("chain", "verify", "export", "--dir", directory.path, "--json")
+    assert verified.error["code"] == "software.too_new"
 
 
 def changed(path: tuple[int, ...], change: Callable[[Any], Any]) -> Callable[[Frames], bytes]:

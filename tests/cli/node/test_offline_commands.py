@@ -58,14 +58,14 @@ def test_genesis_shows_gs1_prefixes_and_rejects_overlaps(medlock: Terminal, tmp_
     assert "GS1 prefixes of hospital-a: 9521143" in alone.out
 
 
-def test_genesis_cannot_have_a_test_networks_waiting_period(
-    medlock: Terminal, tmp_path: Path
-) -> None:
-    """That value would also let any service create a patient's first keys by itself."""
+def test_genesis_cannot_have_a_test_networks_values(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     create = ("genesis", "create", a / "card.json", "-o", "genesis.json")
     assert medlock.run(*create, "--parameter", "recovery_wait_ms=60000").code == 2
+    assert medlock.run(*create, "--parameter", "second_person_waived=1").code == 2
     assert not Path("genesis.json").exists()
+    assert medlock.run(*create, "--parameter", "retention_ms=315360000000").code == 0
+    assert read_genesis(Path("genesis.json")).parameters.retention_ms == 315_360_000_000
 
 
 def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from chain.genesis import TESTNET_PARAMETERS, Parameters
+from chain.genesis import Parameters
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import Actor, Target, decide
@@ -200,7 +200,10 @@ def test_provisional_keys_grant_no_more_than_a_withdrawal_can_revoke(provisional
 
 @pytest.mark.guarantee("P52")
 def test_only_a_test_networks_service_gives_demo_keys_and_only_to_a_new_patient() -> None:
-    demo, real = Harness(Parameters(**TESTNET_PARAMETERS)), Harness()
+    demo, real = (
+        Harness(Parameters(second_person_waived=1)),
+        Harness(Parameters(recovery_wait_ms=60_000)),
+    )
     own = first_keys("anna", "gateway-a")
     refused = real.submit("gateway-a", registration("anna"), own, approvals=SIGNS)
     assert refused.code == "identity.not_proposer"

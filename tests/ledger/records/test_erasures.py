@@ -55,6 +55,7 @@ from tests.ledger.consent_harness import (
     request,
     rotation,
 )
+from tests.ledger.governance_harness import change, decide
 from tests.ledger.harness import (
     GENERAL,
     Harness,
@@ -280,7 +281,8 @@ def test_retention_protects_organization_records_but_not_self_reports(
     harness: Harness,
 ) -> None:
     harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
-    harness.set_parameters(retention_ms=DAY_MS)
+    voters = ("admin-a", "admin-b", "admin-w")
+    assert decide(harness, change("retain", retention_ms=DAY_MS), voters) == OK
     harness.submit("anna", erasure())
     before = dict(harness.state.entries)
     assert harness.submit("admin-a", APPROVAL) == Result(

@@ -2,7 +2,7 @@
 member, through the command line and under load.
 
 The tests share one network, and each continues where the previous one ended. The next software
-version is `tests.support.next_version`.
+version is `tests.support.next_release`.
 """
 
 import shutil
@@ -11,13 +11,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple, replace
 
+from chain.codec import Codec
 from chain.receipt import RECEIPT, verify_receipt
 from client.errors import ApiError
 from client.genesis_file import load_genesis
 from client.transport import Request
-from ledger.schema.consortium import ProposalVote
+from ledger.schema.consortium import ProposalOpen, ProposalVote
+from ledger.schema.identity import PRINCIPAL, PrincipalEnroll
 from testnet.plan import free_ports
+from tests.ledger.governance_harness import card_of, change, joining
 from tests.network.consortium.harness import (
     MANUFACTURER,
     NEW,
@@ -36,6 +40,20 @@ from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 ACCEPTED_MIN = 20
+
+
+class WardEnroll(PrincipalEnroll, frozen=True, tag="principal.enroll"):
+    ward: int
+
+
+def additions() -> tuple[WardEnroll, ProposalOpen, ProposalOpen, BulletinPost]:
+    """Returns actions that use the next version's field, parameter, role and action."""
+    return (
+        WardEnroll(*astuple(enrollment()), 7),
+        change("bulletins", bulletins_max=5),
+        joining("biobank", card_of("biobank", "biobank")),
+        BulletinPost(bytes(32)),
+    )
 
 
 async def failing_routes(consortium: Consortium, node: str) -> list[str]:
@@ -187,12 +205,15 @@ async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
         assert "rules.not_ready" in rejected.err
         assert "medlock consortium rules show to see who must upgrade" in rejected.err
 
-        rejections = []
-        for name in (A, MANUFACTURER):
-            with pytest.raises(ApiError) as caught:
-                await consortium.submit(name, B, BulletinPost(bytes(32)))
-            rejections.append((caught.value.status, caught.value.code, caught.value.field))
-        assert rejections[0] == rejections[1], "both software versions must return the same error"
+        enrolled, *others = additions()
+        for action in (enrolled, replace(enrolled, ward=0), replace(enrolled, ward=-1), *others):
+            rejections = []
+            for name in (A, MANUFACTURER):
+                with pytest.raises(ApiError) as caught:
+                    await consortium.submit(name, B, action)
+                error = caught.value
+                rejections.append((error.status, error.code, error.field, str(error)))
+            assert rejections[0] == rejections[1], "both versions must return the same error"
 
 
 async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
@@ -229,7 +250,15 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
             consortium.start(WHOLESALER, again)
         await consortium.wait_for_height(first, *NODES, NEW)
         assert "starting from genesis" not in consortium.log(WHOLESALER).partition(needs)[2]
-        await consortium.submit(WHOLESALER, B, BulletinPost(bytes(32)))
+        enrolled, proposed, *others = additions()
+        height = await consortium.submit(WHOLESALER, B, enrolled, proposed, *others)
+        opened = {"height": height, "proposal": proposed.proposal.hex()}
+        await consortium.vote(opened, A, B, MANUFACTURER, NEW)
+    shown = await consortium.run_as(B, "consortium", "parameters", "show", version=NEXT_VERSION)
+    assert shown["parameters"]["bulletins_max"] == 5
+    async with consortium.api(B) as api:
+        untyped = Codec(list, name="principal", bytes_max=PRINCIPAL.bytes_max)
+        assert (await api.value(PRINCIPAL.key(enrolled.principal), untyped))[-1] == enrolled.ward
     assert (await consortium.wait_for_agreement(*NODES, NEW))["rules"]["version"] == 2
 
 
