@@ -30,7 +30,8 @@ from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
 from chain.lineage import Checkpoint, Lineage
-from chain.transaction import SIGNED
+from chain.ownership import attachment_hash, is_hash_of, untagged
+from chain.transaction import BODY, SIGNED, by_hash
 from chain.types import Hash
 from client import endpoints
 from client.builder import TransactionBuilder
@@ -176,8 +177,9 @@ class Client:
         `none`, once the node has queued it. Large attachments are uploaded first.
         """
         if sum(map(len, attachments)) > self._inline_bytes_max:
-            for each in attachments:
-                await self.put_attachment(each)
+            listed = by_hash(BODY.decode(SIGNED.decode(raw).body), attachments)
+            for digest, content in listed.items():
+                await self._put(digest, content, len(content))
             attachments = ()
         body = SUBMISSION.encode(Submission(raw, tuple(attachments)))
         headers = {"Content-Type": CONTENT_TYPE}
@@ -267,14 +269,14 @@ class Client:
                 raise
             return None
 
-    async def put_attachment(self, raw: bytes) -> bytes:
-        """Uploads an attachment and returns its hash."""
-        digest = sha256(raw).digest()
+    async def put_attachment(self, raw: bytes, sender: bytes) -> bytes:
+        """Uploads an attachment for a transaction from `sender`, and returns its hash."""
+        digest = attachment_hash(raw, sender)
         await self._put(digest, raw, len(raw))
         return digest
 
     async def put_attachment_file(self, path: Path, digest: bytes) -> None:
-        """Uploads the file `path`, whose SHA-256 is `digest`, in bounded memory."""
+        """Uploads the file `path`, whose attachment hash is `digest`, in bounded memory."""
 
         async def chunks() -> AsyncIterator[bytes]:
             with path.open("rb") as file:
@@ -288,7 +290,7 @@ class Client:
         """Downloads an attachment. Raises `Tampered` if it does not match its hash, and
         `InvalidMessage` if it exceeds `bytes_max`, which is 16 MiB by default."""
         body = await self._transport.download(f"/v1/attachments/{digest.hex()}", {}, bytes_max)
-        if sha256(body).digest() != digest:
+        if not is_hash_of(digest, body):
             raise _hash_mismatch()
         return body
 
@@ -299,7 +301,7 @@ class Client:
             async for chunk in chunks:
                 received.update(chunk)
                 yield chunk
-        if received.digest() != digest:
+        if untagged(received.digest()) != untagged(digest):
             raise _hash_mismatch()
 
     async def members(self) -> tuple[OrganizationEntry, ...]:

@@ -5,7 +5,6 @@ of one transaction, which the ledger accepts or rejects as a whole.
 """
 
 from dataclasses import dataclass, field
-from hashlib import sha256
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,6 +12,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey, SigningKey
+from chain.ownership import attachment_hash, owned
 from chain.readiness import SignedReadiness
 from chain.transaction import (
     BODY,
@@ -94,6 +94,11 @@ class BuiltTransaction:
     @property
     def id(self) -> bytes:
         return self.signed.id
+
+    @property
+    def hashes(self) -> tuple[bytes, ...]:
+        """The hashes of `attachments`, followed by those of the attachments uploaded earlier."""
+        return tuple(each.hash for each in BODY.decode(self.signed.body).attachments)
 
     @property
     def raw(self) -> bytes:
@@ -181,15 +186,20 @@ class TransactionBuilder:
     def size(self) -> int:
         return len(self._actions)
 
+    def new_id(self) -> bytes:
+        """Returns a new random ID that only this sender can introduce, for a recall, a proposal, a
+        report or a verification request."""
+        return owned(self.random(RANDOM_BYTES), self.sender.principal)
+
     def new_case(self, patient: bytes) -> bytes:
         """Returns a new random ID for a ledger entry about `patient`, such as a logged access, an
         access request, a break-glass access, a care plan, an erasure or a legal hold."""
-        return new_case_id(patient, self.random(RANDOM_BYTES))
+        return new_case_id(patient, self.random(RANDOM_BYTES), self.sender.principal)
 
     def open_proposal(self, subject: Subject) -> bytes:
         """Opens a governance proposal for the change `subject` and returns its ID. Does not cast a
         vote."""
-        proposal = self.random(RANDOM_BYTES)
+        proposal = self.new_id()
         self.add(ProposalOpen(proposal, subject))
         return proposal
 
@@ -253,7 +263,7 @@ class TransactionBuilder:
 
     def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
         """Registers a patient who has no keys yet, and returns their general category's key. That
-        key is sealed only to `author`, the sender's organization."""
+        key is sealed only to `author`, the sender's organization. `patient` comes from `new_id`."""
         key = new_category_key(self._new_category(patient), self.random)
         seals = self._seal(key, (author,))
         self._actions.append(PatientRegister(patient, key.name.category, seals))
@@ -343,7 +353,8 @@ class TransactionBuilder:
         `grantee` is a clinician's ID or an organization's owner ID. `standing` lists category keys
         to share with the consent. They are sealed to `reader`, the grantee's organization.
         """
-        consent = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
+        chosen = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
+        consent = owned(chosen, self.sender.principal)
         assert reader is not None or not standing, "standing keys require a reader to seal them to"
         keys = tuple(
             StandingKey(
@@ -445,16 +456,14 @@ class TransactionBuilder:
         `record` is the ID to use, from `ledger.ids.new_record_id`. By default, one is generated.
         """
         if record is None:
-            record = new_record_id(key.name.owner, self.random(16))
+            record = new_record_id(key.name.owner, self.random(16), self.sender.author)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
-        self._attach(sealed.attachment)
+        digest = self._attach(sealed.attachment)
         self._references[record, 1] = sealed.reference
         name = key.name
         self._actions.append(
-            RecordPut(
-                record, name.category, name.epoch, sealed.hash, sealed.key_commitment, self.actor
-            )
+            RecordPut(record, name.category, name.epoch, digest, sealed.key_commitment, self.actor)
         )
         return record
 
@@ -465,8 +474,8 @@ class TransactionBuilder:
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
         sealed = seal_content(document, content_id, key, self.random)
-        self._attach(sealed.attachment)
-        return EventContent(name.category, name.epoch, sealed.hash, sealed.key_commitment)
+        digest = self._attach(sealed.attachment)
+        return EventContent(name.category, name.epoch, digest, sealed.key_commitment)
 
     def put_uploaded(self, data_key: DataKey, key: CategoryKey, digest: bytes, size: int) -> None:
         """Adds a record whose content was already encrypted under `data_key` and `key`, and
@@ -491,7 +500,7 @@ class TransactionBuilder:
         `version` must be the current version number plus one."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
-        self._attach(sealed.attachment)
+        digest = self._attach(sealed.attachment)
         self._references[record, version] = sealed.reference
         name = key.name
         self._actions.append(
@@ -500,7 +509,7 @@ class TransactionBuilder:
                 version,
                 name.category,
                 name.epoch,
-                sealed.hash,
+                digest,
                 sealed.key_commitment,
                 self.actor,
             )
@@ -594,6 +603,6 @@ class TransactionBuilder:
         return self._attach(sealed.raw)
 
     def _attach(self, raw: bytes) -> bytes:
-        digest = sha256(raw).digest()
+        digest = attachment_hash(raw, self.sender.principal)
         self._attachments[digest] = raw
         return digest

@@ -7,11 +7,11 @@ module recomputes the facts from the document and reports any differences.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from hashlib import sha256
 from typing import Final
 
 from msgspec.structs import replace
 
+from chain.ownership import is_hash_of
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.content import content_id_of, open_content
 from client.epcis.events import Event
@@ -61,7 +61,7 @@ def document_name(entry: EventEntry) -> CategoryName:
 def open_document(attachment: bytes, entry: EventEntry, key: CategoryKey, chain_id: str) -> bytes:
     """Decrypts an event's `attachment` with the category `key`. Raises `Tampered` if it does not
     match the event's ledger `entry`."""
-    if sha256(attachment).digest() != entry.content.ciphertext:
+    if not is_hash_of(entry.content.ciphertext, attachment):
         raise Tampered(
             "attachment.other_bytes",
             "the attachment does not match the hash on the chain",

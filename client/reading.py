@@ -5,8 +5,8 @@ hash, the record's ID and version, and the author's key commitment.
 """
 
 from dataclasses import dataclass
-from hashlib import sha256
 
+from chain.ownership import is_hash_of
 from client import endpoints
 from client.api import Client
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
@@ -139,7 +139,7 @@ def open_record(
         raise Retracted(
             "record.retracted", "the record was entered in error", "open an earlier version"
         )
-    if sha256(attachment).digest() != content.ciphertext:
+    if not is_hash_of(content.ciphertext, attachment):
         raise Tampered(
             "attachment.other_bytes",
             "the attachment does not match the hash on the chain",

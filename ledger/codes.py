@@ -747,6 +747,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         "transaction.attachment_too_large": Explanation(
             "An attachment is larger than the parameter attachment_bytes_max.", "Split the content."
         ),
+        "transaction.attachment_wrong": Explanation(
+            "An attachment matches no hash and size in the transaction.",
+            "Send the attachments that the transaction lists.",
+        ),
         "transaction.expired": Explanation(
             "The transaction has expired: block time has reached valid_until_ms.",
             "Sign again with a later valid_until_ms. The expired transaction can no longer be "
@@ -758,6 +762,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Ask the node's operator to report the error in its log. After the defect is "
                 "fixed, sign the transaction again."
             ),
+        ),
+        "transaction.not_owner": Explanation(
+            "An attachment or a new id does not belong to the sender.",
+            "Give it the sender's owner tag. Enroll only wallets made for your organization.",
         ),
         "transaction.repeated": Explanation(
             "The block contains the transaction twice.",

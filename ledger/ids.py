@@ -6,10 +6,14 @@ from hashlib import sha256
 from typing import Final
 
 from chain.genesis import MEMBERS_MAX
+from chain.ownership import owned
 
 OWNER_BYTES: Final = 16
 RANDOM_BYTES: Final = 16
-SUFFIX_BYTES: Final = 12
+RECORD_TAG_BYTES: Final = 3
+"""The length of a record id's owner tag. It can be short because only an author can own a record,
+and an attacker cannot invent authors until one has the right tag."""
+SUFFIX_BYTES: Final = 10
 """The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
@@ -19,7 +23,8 @@ EMERGENCY_TYPES: Final = ("AllergyIntolerance", "MedicationRequest", "Medication
 _ORGANIZATION: Final = b"organization"
 RESTORED_SUFFIX: Final = b"restored"
 """The suffix of the id of every principal on a restore card. No other principal may use it."""
-_DEVICE: Final = b"measuring device"
+DEVICES: Final = b"measuring device"
+"""The owner of the principal ids that are derived from asset identifiers."""
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
 _RESTRICTED: Final = b"restricted records"
 
@@ -28,6 +33,11 @@ _RESTRICTED: Final = b"restricted records"
 def organization_owner(member: str) -> bytes:
     """Returns an organization's owner id: the 16 bytes that represent it in state keys and ids."""
     return sha256(_ORGANIZATION + member.encode("ascii")).digest()[:OWNER_BYTES]
+
+
+def member_owned(name: bytes, member: str) -> bytes:
+    """Returns the id `name` with the owner tag of `member`, whose staff can then introduce it."""
+    return owned(name, organization_owner(member))
 
 
 def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
@@ -40,14 +50,15 @@ def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
     return digest[: OWNER_BYTES - len(RESTORED_SUFFIX)] + RESTORED_SUFFIX
 
 
-def new_record_id(owner: bytes, random: bytes) -> bytes:
-    """Returns a new record id. `owner` is a patient's id or an organization's owner id.
+def new_record_id(owner: bytes, random: bytes, author: bytes) -> bytes:
+    """Returns a new id for a record that `author` writes about `owner`. Each of them is a patient's
+    id or an organization's owner id.
 
     `random` must be 16 unpredictable bytes, so that ids reveal nothing about the content.
     """
     assert len(owner) == OWNER_BYTES
     assert len(random) == RANDOM_BYTES
-    return owner + random
+    return owned(owner + random, author, RECORD_TAG_BYTES)
 
 
 def owner_of(record: bytes) -> bytes:
@@ -82,14 +93,15 @@ def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
     return dict(pairs).get(category, category)
 
 
-def new_case_id(patient: bytes, random: bytes) -> bytes:
+def new_case_id(patient: bytes, random: bytes, sender: bytes) -> bytes:
     """Returns the id of a new access request, access, emergency, care plan, erasure or legal hold.
-    `random` must be 16 unpredictable bytes."""
-    return new_record_id(patient, random)
+    `random` must be 16 unpredictable bytes. Only `sender` can introduce the id."""
+    return owned(patient + random, sender)
 
 
 def new_consent_id(patient: bytes, grantee: bytes, random: bytes) -> bytes:
-    """Returns a new consent id. `grantee` is a clinician's or app's id, or a member's owner id."""
+    """Returns a new consent id, which still needs its sender's owner tag. `grantee` is a
+    clinician's or app's id, or a member's owner id."""
     assert len(grantee) == OWNER_BYTES
     return patient + grantee + random
 
@@ -133,9 +145,9 @@ def event_record(organization: bytes, event: bytes) -> bytes:
 def intake_record(organization: bytes, digest: bytes) -> bytes:
     """Returns the record id under which `organization` stores a shipment file from a supplier
     outside the consortium. `digest` is a keyed hash of the file."""
-    return organization + digest[:RANDOM_BYTES]
+    return new_record_id(organization, digest[:RANDOM_BYTES], organization)
 
 
 def device_of(asset: str) -> bytes:
     """Derives a measuring device's principal id from its GS1 asset identifier."""
-    return sha256(_DEVICE + asset.encode("ascii")).digest()[:OWNER_BYTES]
+    return owned(sha256(DEVICES + asset.encode("ascii")).digest()[:OWNER_BYTES], DEVICES)

@@ -9,7 +9,7 @@ from typing import Final
 
 from chain.readiness import SignedReadiness
 from ledger.actions import Action
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.schema.consortium import PROPOSAL, VOTE, ProposalOpen, ProposalVote, Subject, concerned
 from ledger.schema.identity import ORGANIZATION
 from node.backend import NotReady
@@ -35,13 +35,15 @@ class Administrators:
         self._cluster = cluster
         self._deliver = deliver
         self._rng = cluster.streams["membership"]
-        self._proposals = 0
+        self._proposers: dict[bytes, str] = {}
         self.submissions: list[Submission] = []
 
     def new_proposal(self) -> bytes:
-        """Returns an unused proposal ID."""
-        self._proposals += 1
-        return b"proposal%08d" % self._proposals
+        """Returns an unused proposal ID, which belongs to a random member."""
+        proposer = self._rng.choice(self._cluster.consortium.names)
+        proposal = member_owned(len(self._proposers).to_bytes(16), proposer)
+        self._proposers[proposal] = proposer
+        return proposal
 
     def schedule(self, callback: Callable[[], None]) -> None:
         """Calls `callback`, an administrator's next step, after a random delay in virtual time."""
@@ -59,8 +61,7 @@ class Administrators:
         for each vote, and `attempts` tracks each member's last submission."""
         entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
-            proposer = self._rng.choice(self._cluster.consortium.names)
-            self.act(proposer, ProposalOpen(proposal, subject), attempts)
+            self.act(self._proposers[proposal], ProposalOpen(proposal, subject), attempts)
         elif PROPOSAL.decode(entry).status == "open":
             for voter in self._voters(proposal, subject):
                 self.act(voter, ProposalVote(proposal, "for", get_readiness()), attempts)

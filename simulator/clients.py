@@ -8,6 +8,7 @@ from hashlib import sha256
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage, Rejected
+from chain.transaction import BODY, SIGNED, by_hash
 from node.backend import Busy
 from node.backend import Committed as Place
 from simulator.cluster import Violation
@@ -40,6 +41,11 @@ class Submission:
         """The short name of the transaction in traces."""
         return sha256(self.raw).hexdigest()[:8]
 
+    @property
+    def by_hash(self) -> dict[bytes, bytes]:
+        """The transaction's attachments by hash."""
+        return by_hash(BODY.decode(SIGNED.decode(self.raw).body), self.attachments)
+
 
 class Clients:
     """Runs a simulation's clients. Calls `acknowledged` for each receipt, and `report` if a client
@@ -68,7 +74,7 @@ class Clients:
     async def _wait(self, process: NodeProcess, submission: Submission) -> None:
         backend = process.backend
         try:
-            attachments = self._upload_large(process, submission.attachments)
+            attachments = self._upload_large(process, submission)
             submission.id = await backend.submit(submission.raw, attachments)
         except (InvalidMessage, Rejected, Busy) as error:
             submission.state, submission.error = "rejected", error.code
@@ -90,14 +96,13 @@ class Clients:
             self._acknowledged(submission, place)
 
     @staticmethod
-    def _upload_large(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Stores `attachments` on the node in advance if they are too large to send inline. Returns
+    def _upload_large(process: NodeProcess, submission: Submission) -> tuple[bytes, ...]:
+        """Stores attachments on the node in advance if they are too large to send inline. Returns
         those that must still be sent with the transaction."""
-        node = process.node
+        node, attachments = process.node, submission.attachments
         if sum(map(len, attachments)) <= node.parameters.inline_attachment_bytes_max:
             return attachments
-        for content in attachments:
-            digest = sha256(content).digest()
+        for digest, content in submission.by_hash.items():
             node.parts.attachments.put(digest, content)
             process.backend.uploaded(digest, len(content))
         return ()

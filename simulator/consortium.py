@@ -7,11 +7,12 @@ from typing import Final
 
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey, SigningKey
+from chain.ownership import attachment_hash
 from chain.readiness import SignedReadiness
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from chain.transport import sign_transport_owner, transport_certificate
 from ledger.actions import ACTION, Action
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
@@ -61,6 +62,8 @@ class Consortium:
         self.genesis = _genesis(publics, parameters, first)
         self.signed: set[bytes] = set()
         """The transactions that clients really signed, so that forged ones can be detected."""
+        self.copies: set[bytes] = set()
+        """The transactions that use an ID or an attachment of another sender."""
         self._nonce = 0
 
     def administrator(self, member: str) -> tuple[bytes, SigningKey]:
@@ -73,24 +76,39 @@ class Consortium:
         """Returns a signed transaction with the actions passed as further arguments. By default, it
         has one action, which registers a new principal."""
         nonce = self._next_nonce()
-        return self._signed(sender, nonce, now_ms, actions or (enroll_action(nonce),), (), valid_ms)
+        return self._signed(
+            sender, nonce, now_ms, actions or (enroll_action(nonce, sender),), (), valid_ms
+        )
 
     def bundle(
-        self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
+        self,
+        sender: str,
+        now_ms: int,
+        count: int,
+        make: Callable[[bytes], Action] | None = None,
     ) -> bytes:
-        """Returns a signed transaction with `count` actions. `make` builds each action from unique
-        bytes. By default, each registers a new principal."""
-        actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
+        """Returns a signed transaction with `count` actions. `make` builds each action from a new
+        ID of the sender. By default, each registers a new principal."""
+        ids = [member_owned(self._next_nonce(), sender) for _ in range(count)]
+        actions = [make(each) if make else enroll_action(each, sender) for each in ids]
         return self.transaction(sender, now_ms, *actions)
 
     def with_attachment(self, sender: str, now_ms: int, size: int) -> tuple[bytes, bytes]:
         """Returns a signed transaction and the attachment of `size` bytes that it references."""
         nonce = self._next_nonce()
         content = (sha256(nonce).digest() * (size // 32 + 1))[:size]
-        digest = sha256(content).digest()
+        digest = attachment_hash(content, organization_owner(sender))
         opening = CategoryOpen(organization_owner(sender), nonce, digest)
         refs = (AttachmentRef(digest, size),)
         return self._signed(sender, nonce, now_ms, (opening,), refs), content
+
+    def copy(self, sender: str, original: Transaction, action: Action) -> tuple[bytes, bytes]:
+        """Returns a transaction with `action` and the attachments of another member's `original`,
+        and the public key with which `sender` signed it."""
+        until_ms, refs = original.valid_until_ms, original.attachments
+        raw = self._signed(sender, original.nonce, until_ms, (action,), refs, valid_ms=0)
+        self.copies.add(raw)
+        return raw, self._administrators[sender].public
 
     def _next_nonce(self) -> bytes:
         self._nonce += 1
@@ -139,9 +157,9 @@ def _principal(name: str) -> bytes:
     return name.encode().ljust(16, b".")
 
 
-def enroll_action(seed: bytes) -> PrincipalEnroll:
+def enroll_action(seed: bytes, member: str = "a") -> PrincipalEnroll:
     public = SigningKey(seed.ljust(32, b"p")).public
-    return PrincipalEnroll(seed, "clinician", public, _ENCRYPTION)
+    return PrincipalEnroll(member_owned(seed, member), "clinician", public, _ENCRYPTION)
 
 
 @lru_cache(maxsize=64)

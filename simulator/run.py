@@ -257,7 +257,7 @@ def require_liveness(simulation: Simulation, core: list[str], views: DecisionVie
     views.reset()
     _require_pending_commits(simulation, core)
     submission = _submit_and_wait(simulation, core)
-    if submission.state == "pending" or submission.error == EXPIRED:
+    if submission.state == "pending" or submission.error in {EXPIRED, "mempool.dropped"}:
         submission = _submit_and_wait(simulation, core)
     if submission.state != "acknowledged":
         cause = submission.error or submission.state

@@ -13,6 +13,7 @@ from pathlib import Path
 from threading import Lock, RLock
 from typing import Final
 
+from chain.ownership import is_hash_of, owned, untagged
 from limits.usage import Producer, Usage
 from storage import keyspace
 from storage.blocks import Changes
@@ -35,7 +36,7 @@ from storage.packs import (
     Location,
     PackFiles,
 )
-from storage.pending import NOBODY, PendingAttachment, PendingAttachments
+from storage.pending import NOBODY, PARTY_BYTES, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues, Position
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
@@ -65,7 +66,7 @@ class _Pack:
 
 
 class AttachmentStore:
-    """Stores attachments on disk by their SHA-256 hash. It is thread-safe."""
+    """Stores attachments on disk by their `attachment_hash`. It is thread-safe."""
 
     def __init__(
         self,
@@ -213,7 +214,7 @@ class AttachmentStore:
         `AttachmentErased` or `AttachmentDamaged`."""
         location = self._location(digest)
         raw = self._read(location, 0, location.size)
-        if sha256(raw).digest() != digest:
+        if not is_hash_of(digest, raw):
             raise self._unreadable(digest, location)
         return raw
 
@@ -236,7 +237,7 @@ class AttachmentStore:
                 yield held
             running.update(chunk)
             held = chunk
-        if running.digest() != digest:
+        if untagged(running.digest()) != untagged(digest):
             raise self._unreadable(digest, location)
         if held is not None:
             yield held
@@ -273,7 +274,8 @@ class AttachmentStore:
 
     def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> "AttachmentWriter":
         """Returns a writer that streams an attachment into the store, and reserves `size` bytes of
-        the quota of uploader `owner`. Pass None as `digest` if the hash is not known yet. Raises
+        the quota of uploader `owner`. Pass None as `digest` if the hash is not known yet; it
+        then gets the owner tag of the uploading principal. Raises
         `AttachmentErased` or `QuotaExceeded` up front."""
         with self.lock:
             reserved = size
@@ -824,8 +826,9 @@ class AttachmentWriter:
         """Stores the attachment and returns its hash. Raises `AttachmentMismatch` if the size or
         hash is not as declared, `AttachmentErased` or `QuotaExceeded`."""
         with self._open_file() as file:
-            digest = self._running.digest()
-            if self._written != self._size or self._digest not in {None, digest}:
+            actual = self._running.digest()
+            digest = self._digest or owned(actual, self._owner[-PARTY_BYTES:])
+            if self._written != self._size or untagged(digest) != untagged(actual):
                 raise AttachmentMismatch("the content does not match the declared size and hash")
             if self._size < LARGE_BYTES_MIN:
                 raw = file.read_at(0, self._size)

@@ -8,12 +8,12 @@ import struct
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
 from typing import Final
 from zlib import crc32
 
 from chain.codec import Value
+from chain.ownership import is_hash_of
 from storage.protocols import Disk, DiskFile
 
 PACK_BYTES_MAX: Final = 256 << 20
@@ -218,6 +218,6 @@ def _record_at(file: DiskFile, number: int, start: int) -> Location | None:
     if magic != _MAGIC or start + _HEAD_BYTES + size > file.size():
         return None
     raw = file.read_at(start + _HEAD_BYTES, size)
-    if sha256(raw).digest() != digest:
+    if not is_hash_of(digest, raw):
         return None
     return Location(number, start + _HEAD_BYTES, size, digest)

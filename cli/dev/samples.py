@@ -35,7 +35,7 @@ from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
-from ledger.ids import RANDOM_BYTES, device_of
+from ledger.ids import RANDOM_BYTES, device_of, member_owned
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
@@ -232,10 +232,11 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
         events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
         *stock_events(HOSPITAL, now_ms()),
     )
-    recall, lot = os.urandom(RANDOM_BYTES), names.lot(PRODUCT, PACKS["recalled"].lot)
+    recall, report = (member_owned(os.urandom(RANDOM_BYTES), MANUFACTURER) for _ in range(2))
+    lot = names.lot(PRODUCT, PACKS["recalled"].lot)
     reports: list[Action] = [
         RecallOpen(recall, (lot,), outcomes=True, recall_class="II", note=None),
-        SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
+        SuspectReport(report, PACKS["stolen"].name, "stolen", None),
     ]
     await _submit(users, MANUFACTURER + ADMINISTRATOR, reports)
     await _submit(

@@ -83,7 +83,10 @@ async def _report(
     The record IDs derive from the idempotency `key`, so the ledger accepts the records only once.
     """
     random = seeded(key.encode() + category.encode())
-    resources = {new_record_id(patient, random(16)): each for _, each in read_entries(raw)}
+    resources = {
+        new_record_id(patient, random(16), session.wallet.author): each
+        for _, each in read_entries(raw)
+    }
     first = next(iter(resources))
 
     async def is_stored() -> bool:

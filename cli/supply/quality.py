@@ -1,6 +1,5 @@
 """The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
-import os
 from typing import Any, Final, get_args
 from urllib.parse import quote
 
@@ -34,7 +33,7 @@ from cli.supply.formatting import (
 from client import endpoints
 from client.errors import ApiError
 from client.scanned import Scanned
-from ledger.ids import RANDOM_BYTES, organization_owner
+from ledger.ids import organization_owner
 from ledger.schema.quality import (
     ExcursionDispose,
     QuarantineLift,
@@ -104,7 +103,8 @@ async def open_command(
     """
     scope = tuple(sorted(set(scope)))
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
-    opened, builder = os.urandom(RANDOM_BYTES), session.builder()
+    builder = session.builder()
+    opened = builder.new_id()
     sealed = await seal_note(session, builder, note, everybody=True)
     builder.add(RecallOpen(opened, scope, outcomes, recall_class, sealed))
     made = await session.submit(builder, recall=opened, scope=scope) | {"class": recall_class}
@@ -393,7 +393,8 @@ async def report(session: Session, item: Scanned, reason: SuspectReason, note: s
     The pack is blocked if you are its custodian, receiver or manufacturer, or a regulator. Identify
     goods without serial numbers by their lot.
     """
-    builder, reported = session.builder(), os.urandom(RANDOM_BYTES)
+    builder = session.builder()
+    reported = builder.new_id()
     sealed = await seal_note(session, builder, note)
     builder.add(SuspectReport(reported, await ledger_name(session, item), reason, sealed))
     made = await session.submit(builder, report=reported, item=item.name, reason=reason)
@@ -430,7 +431,7 @@ async def request(session: Session, item: Scanned, lot: str | None, expiry: int 
     A full barcode includes the lot and expiry date. Identify goods without serial numbers by their
     lot.
     """
-    lot, requested = lot or item.lot, os.urandom(RANDOM_BYTES)
+    lot, requested = lot or item.lot, session.builder().new_id()
     expires_ms = item.expires_ms if expiry is None else expiry
     facts = None if lot is None else LotFacts(quote(lot, safe=""), expires_ms)
     action = VerificationRequest(requested, await ledger_name(session, item), facts)

@@ -14,7 +14,7 @@ differently for different readers. Readers therefore verify a key commitment sto
 """
 
 from collections.abc import Iterable, Iterator
-from hashlib import blake2b, sha256
+from hashlib import blake2b
 from hmac import compare_digest
 from typing import Annotated, Final, Literal
 
@@ -69,7 +69,6 @@ class SealedContent(Record, frozen=True):
     """An encrypted attachment and the hashes that represent it on the chain."""
 
     attachment: bytes
-    hash: bytes
     key_commitment: bytes
     reference: bytes
 
@@ -122,9 +121,7 @@ def seal_content(
     key and the record `label` go into its header, encrypted with the category `key`."""
     data_key = DataKey(content_id, random(DEK_BYTES), label)
     attachment = b"".join(seal_stream((content,), len(content), data_key, key, random))
-    return SealedContent(
-        attachment, sha256(attachment).digest(), data_key.commitment, data_key.reference
-    )
+    return SealedContent(attachment, data_key.commitment, data_key.reference)
 
 
 def seal_stream(

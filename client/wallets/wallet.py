@@ -18,6 +18,7 @@ from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
 from chain.keys import EncryptionKey, SigningKey
+from chain.ownership import owned
 from chain.types import MemberId, PrincipalId, PrincipalKind
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import PrivateKey, Random, check_private_key, new_private_key
@@ -132,11 +133,14 @@ def new_wallet(
 ) -> Wallet:
     """Creates a wallet for a principal of type `kind`, with an ID and keys generated from `random`.
     `organization_keys` are for a service wallet."""
+    chosen, seed = random(16), random(32)
+    # A patient or proxy does not know who will register them, but co-signs with this key.
+    owner = SigningKey(seed).public if organization is None else organization_owner(organization)
     return Wallet(
         organization,
-        random(16),
+        owned(chosen, owner),
         kind,
-        random(32),
+        seed,
         (new_private_key(random),),
         organization_keys,
     )

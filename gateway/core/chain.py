@@ -4,13 +4,13 @@ import logging
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from functools import partial
-from hashlib import sha256
 from typing import Final
 
 from chain.block import Header
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey
+from chain.transaction import by_hash
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
@@ -266,8 +266,7 @@ class Chain:
     def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
         """Checks the transaction `built` against the network's limits, stores its attachments on
         this node, and returns their hashes."""
-        prepare(built.raw, parameters)
-        items = {sha256(raw).digest(): raw for raw in built.attachments}
+        items = by_hash(prepare(built.raw, parameters).transaction, built.attachments)
         store = self._backend.attachments
         try:
             store.put_many(items.items(), dict.fromkeys(items, self.account))

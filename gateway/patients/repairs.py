@@ -349,7 +349,8 @@ class PatientRepairs:
         client's next PUT would create the resource again under the old pseudonym.
         """
         digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
-        return new_record_id(owner, digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:])
+        chosen = digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:]
+        return new_record_id(owner, chosen, self._chain.owner)
 
     def _remaining_of_join(
         self, change: bytes, entry: IdentityChangeEntry

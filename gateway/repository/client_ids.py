@@ -151,7 +151,7 @@ def new_record(
     """Returns a new record id that encodes the client-assigned id `own_id`. It is partly random,
     because a client may reuse `own_id` after a delete, but a record id can be used only once."""
     fresh = random(16 - SUFFIX_BYTES)
-    return new_record_id(owner, fresh + _suffix(store, resource_type, own_id))
+    return new_record_id(owner, fresh + _suffix(store, resource_type, own_id), store.chain.owner)
 
 
 def _suffix(store: ResourceStore, resource_type: str, own_id: str) -> bytes:

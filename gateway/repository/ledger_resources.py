@@ -69,7 +69,7 @@ from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
 from ledger.access.decision import EMERGENCY_PURPOSE, Decision
-from ledger.ids import grantee_of, new_case_id, owner_of, restricted_category
+from ledger.ids import grantee_of, owner_of, restricted_category
 from ledger.schema.consent import (
     ACCESS,
     ACCESS_REQUEST,
@@ -310,7 +310,7 @@ def to_access_request(context: Context, step: Step) -> AccessRequest:
     except FhirProblem as error:
         raise error.inside(expression) from None
     return AccessRequest(
-        new_case_id(pending.patient, chain.random(16)),
+        chain.builder().new_case(pending.patient),
         pending.purposes,
         pending.categories,
         pending.valid_until_ms,

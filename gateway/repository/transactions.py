@@ -319,7 +319,7 @@ class Transaction:
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
             return client_ids.new_record(self._store, owner, *name, random)
-        return new_record_id(owner, random(16))
+        return new_record_id(owner, random(16), self._store.chain.owner)
 
     def _owner(self, entry: Entry, owner: Owner) -> bytes:
         match owner:

@@ -31,20 +31,20 @@ Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash of a record id. Only holders of the record's key can tell which record it is."""
 
 ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
-"""A consent's id: the patient's id, the grantee's id, and 16 random bytes."""
+"""A consent's id: the patient's id, the grantee's id, and 16 owner-tagged bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """The id of an access request, access, emergency, care plan, erasure or legal hold: the patient's
 id, followed by 16 bytes."""
 
 AccessId = Annotated[bytes, Meta(min_length=40, max_length=40, extra=HEX)]
-"""A logged access's id: the patient's id, the block time (8 bytes) and 16 random bytes."""
+"""A logged access's id: the patient's id, the block time (8 bytes) and 16 owner-tagged bytes."""
 
 Cited = Annotated[bytes, Meta(min_length=32, max_length=48, extra=HEX)]
 """The id of the consent or emergency that an access is based on."""
 
 ProposalId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""A proposal's id: 16 random bytes."""
+"""A proposal's id: 16 owner-tagged bytes."""
 
 ItemId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 

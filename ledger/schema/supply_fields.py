@@ -81,7 +81,7 @@ EventKey = Hash
 """The SHA-256 hash of an EPCIS eventID. A keyed hash is used if the id must stay private."""
 
 SupplyId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
-"""The id of a recall, report or verification: 16 random bytes."""
+"""The id of a recall, report or verification: 16 owner-tagged bytes."""
 
 DispenseTag = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 """An opaque tag on a dispensing event. Only the dispensing site can match it to a patient."""

@@ -16,6 +16,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from chain.ownership import untagged
 from client.files import write_atomically
 from ledger.schema.consortium import OBJECT_STORE
 from ledger.state import decoded
@@ -288,7 +289,7 @@ class ObjectMover:
             if len(chunk) < min(CHUNK_BYTES, size - start):
                 return False
             running.update(chunk)
-        return running.digest() == digest
+        return untagged(running.digest()) == untagged(digest)
 
     def _until_closed(self, items: Iterable[T]) -> Iterator[T]:
         for each in items:

@@ -18,11 +18,11 @@ from collections import Counter
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from hashlib import sha256
 from itertools import islice
 from typing import Final, NamedTuple
 from zlib import crc32
 
+from chain.ownership import is_hash_of
 from limits.queue import FairQueue
 from limits.usage import Producer, Usage
 from node.backend import Busy
@@ -545,7 +545,7 @@ class Replication:
                 continue
             if part is parts[-1] and 0 < len(part.content) < part.size:
                 cut = digest, part
-            elif len(part.content) != part.size or sha256(part.content).digest() != digest:
+            elif len(part.content) != part.size or not is_hash_of(digest, part.content):
                 fault = "attachment.mismatch"
             else:
                 whole[digest] = part.content

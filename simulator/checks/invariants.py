@@ -529,6 +529,19 @@ class AttachmentsStored(Invariant):
                     self.fail(machine.name, height, description)
 
 
+class NoCopies(Invariant):
+    """No block takes an ID or an attachment from a pending transaction. The victim therefore stays
+    pending, and the liveness check at the end of a run requires it to commit."""
+
+    name = "owned"
+
+    def committed(self, machine: Machine, committed: Committed) -> None:
+        block = committed.block
+        if machine.honest and not self.simulation.consortium.copies.isdisjoint(block.transactions):
+            description = "a transaction uses an ID or an attachment of another sender"
+            self.fail(machine.name, block.header.height, description)
+
+
 INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
     OneBlockPerHeight,
     PrefixChains,
@@ -541,6 +554,7 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
     OwnVotes,
     ExecutedOnce,
     OnlySigned,
+    NoCopies,
     WithinLimits,
     AttachmentsStored,
     NoHonestPenalties,

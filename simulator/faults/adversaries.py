@@ -35,6 +35,7 @@ from p2p.wire import (
 from simulator.adversary import Adversary
 from simulator.checks.observers import Observer
 from simulator.cluster import Cluster
+from simulator.faults.copycat import Copycat
 from simulator.faults.counterfeits import Counterfeiter
 from simulator.runtime.machine import Machine
 from simulator.runtime.network import Frame, FrameSummary
@@ -429,4 +430,5 @@ ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "height-inflater": HeightInflater,
     "selective-sender": SelectiveSender,
     "counterfeiter": Counterfeiter,
+    "copycat": Copycat,
 }

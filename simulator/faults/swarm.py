@@ -26,6 +26,10 @@ MEMBERSHIP_ADVERSARY_SHARE: Final = 0.4
 
 
 ADDED_ADVERSARY_SHARE: Final = 0.4
+COPYCAT: Final = "copycat"
+COPYCAT_SHARE: Final = 0.25
+"""Among runs with room for a faulty member, the fraction whose first primary is a copycat."""
+_ON_ANY_MEMBER: Final = tuple(each for each in ADVERSARIES if each != COPYCAT)
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
@@ -100,6 +104,7 @@ def draw(seed: int) -> FaultProfile:
     _draw_outages(profile, streams["outages"])
     _draw_load(profile, streams["load"])
     _draw_added_adversaries(profile, streams["choosers"])
+    _draw_copycat(profile, streams["copycat"])
     return profile
 
 
@@ -131,7 +136,7 @@ def _draw_faulty_members(profile: FaultProfile, rng: Random) -> None:
     kinds = (
         *(
             each
-            for each in ADVERSARIES
+            for each in _ON_ANY_MEMBER
             if each not in {*MEMBERSHIP_ADVERSARIES, *ADDED_ADVERSARIES}
         ),
         TWINS,
@@ -148,6 +153,13 @@ def _draw_added_adversaries(profile: FaultProfile, rng: Random) -> None:
     for member, kind in profile.byzantine.items():
         if kind != TWINS and rng.random() < ADDED_ADVERSARY_SHARE:
             profile.byzantine[member] = rng.choice(ADDED_ADVERSARIES)
+
+
+def _draw_copycat(profile: FaultProfile, rng: Random) -> None:
+    has_room = faults_max(profile.n) and not profile.byzantine and not profile.disk_failures
+    if has_room and rng.random() < COPYCAT_SHARE:
+        profile.byzantine[NAMES[0]] = COPYCAT
+        profile.attachments = 0.5
 
 
 def _draw_outages(profile: FaultProfile, rng: Random) -> None:
@@ -185,7 +197,7 @@ def _draw_membership(profile: FaultProfile, rng: Random) -> None:
             profile.byzantine[member] = rng.choice(MEMBERSHIP_ADVERSARIES)
     if not profile.standbys or rng.random() >= FAULTY_STANDBY_SHARE:
         return
-    name, kind = NAMES[profile.n], rng.choice((*ADVERSARIES, *DISK_FAILURES))
+    name, kind = NAMES[profile.n], rng.choice((*_ON_ANY_MEMBER, *DISK_FAILURES))
     if kind in DISK_FAILURES:
         profile.disk_failures[name] = kind
     else:

@@ -16,6 +16,7 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
 from client.wallets.wallet import Wallet
+from ledger.ids import member_owned
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
@@ -185,7 +186,7 @@ async def fill(goods: Goods, present: int, target: int, progress: Callable[[str]
 async def recall_s(goods: Goods) -> float:
     """Returns the seconds from recalling the latest lot until the API lists who has stock of it."""
     lot = names.lot(goods.product, goods.lots[-1])
-    author, recall = goods.authors[MANUFACTURER], os.urandom(16)
+    author, recall = goods.authors[MANUFACTURER], member_owned(os.urandom(16), MANUFACTURER)
     builder = TransactionBuilder(author.network, goods.administrator, os.urandom)
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     built = _signed(builder)

@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from hashlib import sha256
 from typing import Any
 
 import jwt
@@ -20,7 +19,8 @@ from chain.codec import Record
 from chain.document import to_document
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.keys import SigningKey, verify, without_suite
-from chain.transaction import signing_payload
+from chain.ownership import is_hash_of
+from chain.transaction import by_hash, signing_payload
 from chain.transport import transport_certificate
 from client.builder import Network
 from client.crypto.sealing import PrivateKey, Random, new_private_key
@@ -33,9 +33,11 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.execute import BlockContext, execute
 from ledger.genesis import genesis_writes
+from ledger.ownership import check_ownership
 from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import CONSENT
 from ledger.schema.record import RECORD, CategoryEntry
+from ledger.state import decoded
 from tests.ledger.harness import DictState
 
 FAST = KdfLimits(1, 8_192)
@@ -106,7 +108,8 @@ class Ledger(DictState):
         covered = signing_payload(prepared.signed, self.genesis.hash)
         keys = queries.sender_keys(self, transaction.sender, self.now_ms)
         assert any(verify(key, prepared.signature, covered) for key in keys)
-        self.attachments |= {sha256(each).digest(): each for each in attachments}
+        check_ownership(decoded(self), prepared)
+        self.attachments |= by_hash(transaction, attachments)
         for each in transaction.attachments:
             assert len(self.attachments[each.hash]) == each.size
         height = len(self.committed) + 1
@@ -216,7 +219,7 @@ class Node:
             case "GET", ["receipts", text]:
                 return web.json_response({"id": text, "receipt": to_base64url(b"receipt")})
             case "PUT", ["attachments", text]:
-                assert sha256(self.bodies[-1]).hexdigest() == text
+                assert is_hash_of(bytes.fromhex(text), self.bodies[-1])
                 self.ledger.attachments[bytes.fromhex(text)] = self.bodies[-1]
                 return web.json_response({"hash": text, "size": len(self.bodies[-1])}, status=201)
             case "GET", ["attachments", text]:

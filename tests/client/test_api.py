@@ -123,7 +123,7 @@ async def test_uploads_large_attachments_first(
     async with connect(node.base, identity, QUICK, inline_bytes_max=100) as api:
         assert (await api.submit(built.raw, built.attachments)).status == "committed"
     uploads = [each for each in node.requests if each.startswith("PUT ")]
-    assert uploads == [f"PUT /v1/attachments/{sha256(a).hexdigest()}" for a in built.attachments]
+    assert uploads == [f"PUT /v1/attachments/{each.hex()}" for each in built.hashes]
 
 
 async def test_uploads_attachments_first_if_the_inline_limit_was_lowered(
@@ -322,7 +322,7 @@ async def test_accepts_loopback_and_tls_addresses() -> None:
 
 
 async def test_detects_attachment_with_wrong_hash(api: Client, node: Node) -> None:
-    digest = await api.put_attachment(b"ciphertext")
+    digest = await api.put_attachment(b"ciphertext", bytes(16))
     assert await api.attachment(digest) == b"ciphertext"
     node.ledger.attachments[digest] = b"other bytes"
     with pytest.raises(Tampered):
@@ -391,7 +391,7 @@ async def test_aborts_oversize_response(
 
 
 async def test_download_is_bounded(api: Client) -> None:
-    digest = await api.put_attachment(b"content")
+    digest = await api.put_attachment(b"content", bytes(16))
     assert await api.attachment(digest, 7) == b"content"
     with pytest.raises(InvalidMessage, match=r"attachment\.too_large"):
         await api.attachment(digest, 6)
@@ -518,7 +518,7 @@ async def download(api: Client, digest: bytes) -> bytes:
 
 
 async def test_many_callers_share_one_renewal_of_a_forgotten_token(api: Client, node: Node) -> None:
-    digest = await api.put_attachment(b"content")
+    digest = await api.put_attachment(b"content", bytes(16))
     node.tokens.clear()
     calls = [api.attachment(digest) if n % 2 else download(api, digest) for n in range(CALLERS)]
     assert set(await asyncio.gather(*calls)) == {b"content"}
@@ -538,7 +538,7 @@ async def test_many_callers_continue_at_another_node_behind_the_same_address(
 async def test_many_callers_recover_from_a_restart(
     api: Client, node: Node, built: BuiltTransaction
 ) -> None:
-    digest = await api.put_attachment(b"content")
+    digest = await api.put_attachment(b"content", bytes(16))
     node.tokens.clear()
     node.interruptions += [hang_up] * CALLERS + [answering(503)] * CALLERS
     async with asyncio.TaskGroup() as tasks:

@@ -9,7 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
-from hashlib import sha256
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -19,6 +18,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
 from chain.keys import EncryptionKey, SigningKey
+from chain.ownership import TAG_BYTES, owned
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from client.builder import BuiltTransaction, TransactionBuilder
@@ -29,7 +29,8 @@ from client.wallets.wallet import Wallet
 from ledger.access.decision import target_of
 from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
-from ledger.ids import organization_owner, restricted_category
+from ledger.ids import RECORD_TAG_BYTES, organization_owner, restricted_category
+from ledger.ownership import NEW_IDS
 from ledger.request import valid_keys
 from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
@@ -246,6 +247,7 @@ class Forger:
 
     def _with_attachments(self, action: Any, aim: Aim, builder: TransactionBuilder) -> Any:
         """Attaches what `action` refers to, sealed so that honest readers accept it."""
+        action = _with_own_id(action, builder.sender)
         category = getattr(action, "category", None) or aim.name.category
         owner = getattr(action, "owner", aim.name.owner)
         author = aim.sender.principal if aim.sender.kind == "patient" else self.wallet.author
@@ -265,8 +267,7 @@ class Forger:
                 raw = seal_category_key(key, chain_id, self._readers(owner)).raw
             else:
                 raw = self.rng.randbytes(40)
-            builder._attach(raw)
-            action = _with_field(action, re.findall(r"\w+", path), sha256(raw).digest())
+            action = _with_field(action, re.findall(r"\w+", path), builder._attach(raw))
         return action
 
     def _readers(self, owner: bytes) -> list[Recipient]:
@@ -275,6 +276,15 @@ class Forger:
         readers = [Recipient(organization_owner(member), service.organization_keys[0].public)]
         entry = PRINCIPAL.get(decoded(self.harness.solo.store.state), owner)
         return readers if entry is None else [*readers, Recipient(owner, entry.encryption_key)]
+
+
+def _with_own_id(action: Any, sender: Wallet) -> Any:
+    """Gives the ID that `action` introduces its owner tag, so that it reaches the rules."""
+    field = NEW_IDS.get(type(action))
+    if field is None or (field == "proxy" and action.keys is None):
+        return action
+    tag_bytes = RECORD_TAG_BYTES if field == "record" else TAG_BYTES
+    return replace(action, **{field: owned(getattr(action, field), sender.author, tag_bytes)})
 
 
 def _with_field(value: Any, path: Sequence[str], new: bytes) -> Any:

@@ -36,7 +36,7 @@ async def _create_goods(network: Testnet) -> dict[str, list[str]]:
     await goods.commit(MANUFACTURER, goods.capture(MANUFACTURER, event).sign(in_half_an_hour_ms()))
     officer = network.wallet(f"{MANUFACTURER}-administrator")
     builder = TransactionBuilder(network.network, officer, random_bytes)
-    recall, lot = random_bytes(16), names.lot(goods.product, LOT)
+    recall, lot = builder.new_id(), names.lot(goods.product, LOT)
     builder.add(PartyRegister(names.gln(MANUFACTURER)))
     builder.add(RecallOpen(recall, (lot,), True, "II", None))
     proposal = builder.open_proposal(OrganizationSuspend("pharmacy"))

@@ -212,7 +212,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
         "author": [service.author.hex()],
         "block": ["latest", "0", "1"],
         "key": [PRINCIPAL.key(patient.principal).hex()],
-        "hash": [sha256(put.attachments[0]).hexdigest(), note.hex()],
+        "hash": [put.hashes[0].hex(), note.hex()],
     }
     return wallets, known
 

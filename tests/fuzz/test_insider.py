@@ -24,6 +24,7 @@ import pytest
 from hypothesis import assume
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
+from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import Provision
@@ -36,7 +37,7 @@ from gateway.epcis.service.supply import DEFAULTS
 from gateway.keys.resealing import complete_due_changes
 from ledger.access.decision import target_of
 from ledger.access.patient_queries import accesses_of
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.rules import RULES
 from ledger.schema.care import EMERGENCY, ERASED_RECORD, TOMBSTONE
 from ledger.schema.consent import AccessedContent
@@ -121,8 +122,9 @@ class Scenario:
         self.sites = {A: harness.a, B: harness.b, WHOLESALER: await enter(third)}
         self.site = self.sites[self.role.member]
         liz, self.liz = await harness.liz()
-        chain, keyless = harness.a.gateway.chain, hospitals.random(16)
+        chain, keyless = harness.a.gateway.chain, member_owned(hospitals.random(16), A)
         newcomer = new_wallet("patient", None, hospitals.random)
+        newcomer = replace(newcomer, principal=member_owned(newcomer.principal, A))
         self.patients = (liz, keyless, newcomer.principal)
         self.me = new_wallet(self.role.kind, self.role.member, hospitals.random)
         as_patient = new_wallet("patient", None, hospitals.random)

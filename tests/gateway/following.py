@@ -203,7 +203,9 @@ async def following(
 async def request_erasure(
     harness: Harness, *, category: bytes | None = None, record: bytes | None = None
 ) -> bytes:
-    erasure = new_case_id(harness.anna.principal, harness.hospitals.random(16))
+    erasure = new_case_id(
+        harness.anna.principal, harness.hospitals.random(16), harness.anna.principal
+    )
     assert (await harness.submit(harness.anna, ErasureRequest(erasure, category, record))).ok
     return erasure
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -100,7 +99,7 @@ async def test_rejects_attachments_over_quota_or_erased(harness: Harness) -> Non
     builder = harness.a.chain.builder()
     builder.put(bytes(300_000), harness.general)
     built = harness.a.chain.sign(builder)
-    harness.solo.attachments.erase([sha256(each).digest() for each in built.attachments])
+    harness.solo.attachments.erase(built.hashes)
     with pytest.raises(InvalidMessage) as erased:
         await harness.a.chain.send(built)
     assert erased.value.code == "attachment.erased"

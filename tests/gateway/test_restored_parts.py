@@ -178,7 +178,9 @@ class Pair:
         return self.patients[-1]
 
     async def erase(self, patient: Patient, record: bytes | None = None) -> None:
-        erasure = patient.erasure = new_case_id(patient.wallet.principal, self.hospitals.random(16))
+        erasure = patient.erasure = new_case_id(
+            patient.wallet.principal, self.hospitals.random(16), patient.wallet.principal
+        )
         for sender, action in (
             (patient.wallet, ErasureRequest(erasure, None, record)),
             (self.hospitals.staff[A]["administrator"], ErasureApprove(erasure)),

@@ -8,7 +8,6 @@ from ledger.access.decision import Decision, Target, decide, target_of
 from ledger.ids import (
     access_id,
     emergency_summary,
-    new_case_id,
     new_consent_id,
     organization_owner,
 )
@@ -43,7 +42,7 @@ SUMMARY = emergency_summary(ANNA)
 
 def case_of(patient: str, name: str) -> bytes:
     """Returns the id of a request, access, emergency, care plan, erasure or legal hold."""
-    return new_case_id(person(patient), person(name))
+    return person(patient) + person(name)
 
 
 def consent_of(patient: str, grantee: str, name: str = "consent") -> bytes:

@@ -24,7 +24,7 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.execute import BlockContext, Execution, execute
 from ledger.genesis import genesis_writes
-from ledger.ids import new_record_id, organization_owner, owner_of, restored_principal
+from ledger.ids import member_owned, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
 from ledger.schema.identity import (
@@ -86,10 +86,13 @@ class DictState:
 
 
 def person(name: str) -> bytes:
-    """Derives a principal id from a name. A name like "restored x" is for a restore card."""
+    """Derives a principal id from a name. A name like "restored x" is for a restore card, and
+    "x admin" and "x service" are for the card of the member x."""
     if name.startswith("restored "):
         return restored_principal(genesis().hash, key(name).public)
-    return sha256(name.encode()).digest()[:16]
+    derived = sha256(name.encode()).digest()[:16]
+    member, _, use = name.partition(" ")
+    return member_owned(derived, member) if use in {"admin", "service"} else derived
 
 
 def key(name: str) -> SigningKey:
@@ -332,12 +335,12 @@ def new_change(patient: str, *names: str) -> bytes:
 
 def record_of(patient: str, name: str) -> bytes:
     """Returns the id of a patient's record."""
-    return new_record_id(person(patient), person(name))
+    return person(patient) + person(name)
 
 
 def record_by(organization: str, name: str) -> bytes:
     """Returns the id of an organization's record."""
-    return new_record_id(organization_owner(organization), person(name))
+    return organization_owner(organization) + person(name)
 
 
 def put(record: bytes, content: str = "content", category: bytes = GENERAL) -> RecordPut:

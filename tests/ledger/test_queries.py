@@ -146,14 +146,14 @@ def test_categories_are_paginated_per_owner(harness: Harness) -> None:
 
 
 def test_a_record_id_begins_with_its_owner() -> None:
-    record = new_record_id(person("anna"), bytes(16))
+    record = new_record_id(person("anna"), bytes(16), person("anna"))
     assert owner_of(record) == person("anna")
     assert RECORD.key(record) == b"record/" + record
     assert RECORD_VERSION.key(record, 258) == b"record-version/" + record + b"\x00\x00\x01\x02"
     with pytest.raises(AssertionError):
-        new_record_id(person("anna"), bytes(15))
+        new_record_id(person("anna"), bytes(15), person("anna"))
     with pytest.raises(AssertionError):
-        new_record_id(bytes(15), bytes(16))
+        new_record_id(bytes(15), bytes(16), person("anna"))
 
 
 def test_decoded_state_cache_is_bounded(harness: Harness) -> None:

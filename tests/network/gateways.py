@@ -6,7 +6,6 @@ import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
 from shutil import copytree
@@ -17,6 +16,7 @@ import pytest
 
 from chain.codec import Codec
 from chain.errors import InvalidMessage
+from chain.ownership import is_hash_of
 from chain.transaction import BODY, SIGNED
 from client import endpoints
 from client.builder import Provision, TransactionBuilder
@@ -323,7 +323,7 @@ class StolenNode:
         content = next(
             each
             for each in self._attachments
-            if entry.content and sha256(each).digest() == entry.content.ciphertext
+            if entry.content and is_hash_of(entry.content.ciphertext, each)
         )
         for key in keys:
             renamed = CategoryKey(name, key.secret)

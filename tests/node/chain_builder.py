@@ -5,17 +5,21 @@ from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from chain.block import Header
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.genesis import Genesis
 from chain.keys import Domain
 from chain.lineage import Checkpoint, Recovery
+from chain.ownership import owned
 from chain.transaction import SIGNED, Approval, Transaction, sign_transaction
 from chain.validators import ValidatorSet
 from client.genesis_file import MemberList
 from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.request import BlockContext
+from ledger.schema.consortium import ProposalOpen, ProposalRecount, ProposalVote
 from node.assembly import begin_chain
 from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.chain_file import export_chain
@@ -59,6 +63,7 @@ class Chain:
             GENESIS, self.stores[0], self.attachments, self._now_ms, Metrics()
         )
         self.keys = {member: key(votes_of(member)) for member in FOUR}
+        self._proposals: dict[bytes, bytes] = {}
         self._nonces = count()
         self.pause_ms = 0
 
@@ -88,10 +93,18 @@ class Chain:
             person(sender),
             next(self._nonces).to_bytes(16, "big"),
             self.next_block.timestamp_ms + 60_000,
-            tuple(ACTION.encode(action) for action in actions),
+            tuple(ACTION.encode(self._owned(action, sender)) for action in actions),
             (),
         )
         return SIGNED.encode(sign_transaction(transaction, key(sender), GENESIS.hash))
+
+    def _owned(self, action: Action, sender: str) -> Action:
+        """Gives a proposal's ID the owner tag of the principal who opens it."""
+        if isinstance(action, ProposalOpen):
+            self._proposals[action.proposal] = owned(action.proposal, person(sender))
+        if isinstance(action, ProposalOpen | ProposalVote | ProposalRecount):
+            return replace(action, proposal=self._proposals.get(action.proposal, action.proposal))
+        return action
 
     def offered(self, raw: bytes, *, strict: bool = True) -> Outcome:
         (outcome,) = self.admission_check.admit(

@@ -4,16 +4,16 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from hashlib import sha256
 from pathlib import Path
 
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import SigningKey
+from chain.ownership import attachment_hash
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from chain.transport import transport_certificate
 from ledger.actions import ACTION, Action
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from node.assembly import assemble, begin_chain
@@ -270,7 +270,7 @@ class Cluster:
                 self.principal(sender),
                 nonce,
                 SystemClock().wall_ms() + 600_000,
-                tuple(ACTION.encode(each) for each in actions or (self.enrollment(nonce),)),
+                tuple(ACTION.encode(each) for each in actions or (self.enrollment(nonce, sender),)),
                 (),
             ),
         )
@@ -280,7 +280,7 @@ class Cluster:
         `seals`."""
         self._nonce += 1
         owner = organization_owner("hospital-a")
-        digests = [sha256(each).digest() for each in seals]
+        digests = [hash_of(each) for each in seals]
         actions = [CategoryOpen(owner, each[:16], each) for each in digests]
         sizes = zip(digests, map(len, seals), strict=True)
         return self.sign(
@@ -300,9 +300,12 @@ class Cluster:
         )
 
     @staticmethod
-    def enrollment(seed: bytes) -> PrincipalEnroll:
+    def enrollment(seed: bytes, member: str = "hospital-a") -> PrincipalEnroll:
         return PrincipalEnroll(
-            seed, "clinician", SigningKey(seed.ljust(32, b"p")).public, ENCRYPTION
+            member_owned(seed, member),
+            "clinician",
+            SigningKey(seed.ljust(32, b"p")).public,
+            ENCRYPTION,
         )
 
     async def height(self, height: int, names: Sequence[str] = NAMES) -> None:
@@ -343,3 +346,8 @@ async def cluster(
         for name in list(four.nodes):
             await four.stop(name)
     assert not failed, failed
+
+
+def hash_of(content: bytes, member: str = "hospital-a") -> bytes:
+    """Returns the hash of an attachment that belongs to `member`."""
+    return attachment_hash(content, organization_owner(member))

@@ -2,13 +2,13 @@
 
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager
-from hashlib import sha256
 from types import TracebackType
 from typing import Any, Final, TypeVar
 
 from chain.block import BLOCK, Block
 from chain.certificate import CERTIFICATE, COMMIT, Certificate, Commit, Seal
 from chain.keys import Domain
+from chain.ownership import attachment_hash
 from chain.transaction import AttachmentRef
 from ledger.execute import execute_admissible
 from ledger.ids import organization_owner
@@ -78,7 +78,10 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     def naming(self, content: bytes) -> bytes:
         """Returns a transaction that names `content` as its attachment."""
-        consortium, digest = self.simulation.consortium, sha256(content).digest()
+        consortium, digest = (
+            self.simulation.consortium,
+            attachment_hash(content, organization_owner("a")),
+        )
         nonce = consortium._next_nonce()
         opening = CategoryOpen(organization_owner("a"), nonce, digest)
         named = (AttachmentRef(digest, len(content)),)
@@ -86,7 +89,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     def hold(self, content: bytes) -> None:
         """Stores `content` as an attachment on the node."""
-        self.node.parts.attachments.put(sha256(content).digest(), content)
+        self.node.parts.attachments.put(attachment_hash(content, organization_owner("a")), content)
 
     def pool(self, raw: bytes) -> Entry:
         """Gossips `raw` to the node and returns its mempool entry."""

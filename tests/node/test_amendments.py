@@ -8,6 +8,7 @@ import pytest
 from chain.errors import InvalidMessage
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from ledger.actions import Action
+from ledger.ids import member_owned
 from ledger.schema.consortium import (
     ParametersChange,
     ParameterValue,
@@ -34,7 +35,9 @@ from tests.support.signatures import BLANK_SIGNATURE
 
 HOUR_MS = 3_600_000
 FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
-DEVICE = PrincipalEnroll(person("sensor"), "device", key("sensor").public, ENCRYPTION)
+DEVICE = PrincipalEnroll(
+    member_owned(person("sensor"), "a"), "device", key("sensor").public, ENCRYPTION
+)
 
 
 class Voted(LoneValidator):
@@ -46,7 +49,8 @@ class Voted(LoneValidator):
         return consortium._signed(sender, consortium._next_nonce(), at_ms, actions, ())
 
     def apply_proposal(self, subject: Subject) -> None:
-        proposal, consortium = self.simulation.consortium._next_nonce(), self.simulation.consortium
+        consortium = self.simulation.consortium
+        proposal = member_owned(consortium._next_nonce(), "a")
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
             signing = consortium.keys[member].newest

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from hashlib import sha256
 from itertools import combinations
 from pathlib import Path
 
@@ -24,7 +23,7 @@ from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
 from node.operator.logs import RedactingFilter
 from p2p.wire import TransactionBatch, TransactionItem
 from storage.votes import VoteStore
-from tests.node.cluster import NAMES, cluster
+from tests.node.cluster import NAMES, cluster, hash_of
 from tests.support.waiting import TIMEOUT_S, async_until
 
 
@@ -301,7 +300,7 @@ async def test_full_attachment_quota_affects_only_that_node(tmp_path: Path) -> N
         place = await backend.committed(transaction_id, 10)
         assert place is not None
         await four.height(place.height)
-        digest = sha256(b"t" * 100).digest()
+        digest = hash_of(b"t" * 100)
         await async_until(lambda: full.node.parts.attachments.has(digest))
 
 
@@ -315,11 +314,11 @@ async def test_node_with_a_full_quota_still_votes_when_needed(tmp_path: Path) ->
         )
         full._pending.budget.total = 10
         uploaded = b"u" * 100
-        backend.attachments.put(sha256(uploaded).digest(), uploaded)
+        backend.attachments.put(hash_of(uploaded), uploaded)
         for content, along in ((b"t" * 100, (b"t" * 100,)), (uploaded, ())):
             place = await backend.committed(await backend.submit(four.sealed(content), along), 10)
             assert place is not None
-            await async_until(lambda content=content: full.has(sha256(content).digest()))  # type: ignore[misc]
+            await async_until(lambda content=content: full.has(hash_of(content)))  # type: ignore[misc]
 
 
 async def test_proposal_is_exempt_from_the_quota_only_until_its_height_is_decided(
@@ -347,7 +346,7 @@ async def test_proposal_is_exempt_from_the_quota_only_until_its_height_is_decide
 
 async def test_erased_attachment_is_rejected_without_side_effects(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        digest = sha256(b"gone" * 25).digest()
+        digest = hash_of(b"gone" * 25)
         four.nodes["hospital-a"].node.parts.attachments.erase([digest])
         with pytest.raises(InvalidMessage) as caught:
             await four.nodes["hospital-a"].backend.submit(

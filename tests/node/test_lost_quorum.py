@@ -22,6 +22,7 @@ from client.verifier import NotVerified, verify_receipt, verify_state
 from consensus.messages import Prepare
 from ledger import queries
 from ledger.governance.queries import count_on, proposal, suspended_members
+from ledger.ids import member_owned
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
@@ -139,7 +140,10 @@ def test_survivors_commit_and_decide_proposals_again(network: Simulation) -> Non
         raw = network.consortium.transaction("a", network.signing_ms("a"), *actions)
         commit(network, "a", "b", raw=raw)
 
-    back, again = b"c is back".ljust(16), b"d is back".ljust(16)
+    back, again = (
+        member_owned(b"c is back".rjust(16), "a"),
+        member_owned(b"d is back".rjust(16), "a"),
+    )
     propose(back, OrganizationReinstate("c"))
     assert proposal(state, back).status == "open", "one survivor is not a majority"
     raw = network.consortium.transaction(
@@ -244,7 +248,7 @@ def test_adopted_block_may_already_remove_the_validator_that_is_gone() -> None:
     """The statement then changes no validator, so later lineages have only its parent."""
     with Simulation(2) as network:
         network.start()
-        name = b"remove b".ljust(16)
+        name = member_owned(b"remove b".rjust(16), "a")
         opening = ProposalOpen(name, ValidatorRemove("b", forced=True))
         for member, actions in (("a", [opening]), ("b", [])):
             actions.append(ProposalVote(name, "for", ()))

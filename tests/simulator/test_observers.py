@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from hashlib import sha256
 
 import pytest
 
@@ -67,11 +66,11 @@ def test_traffic_grows_linearly_with_the_observers(observers: int) -> None:
 
         for name in submitters:
             before, height = len(frames), simulation.height("a")
-            (document,) = simulation.submit(name, attachment_bytes=DOCUMENT_BYTES).attachments
+            (document,) = simulation.submit(name, attachment_bytes=DOCUMENT_BYTES).by_hash
             simulation.until(lambda: max(simulation.heights().values()) > height)  # noqa: B023
             sent = sum(len(each.payload) for each in frames[before:] if each.source == name)
             assert sent <= 5 * DOCUMENT_BYTES
-            simulation.until(partial(everyone_has, simulation, sha256(document).digest()), 2)
+            simulation.until(partial(everyone_has, simulation, document), 2)
             assert len(frames) - before <= 130 + 15 * observers
 
         before = len(frames)
@@ -114,6 +113,6 @@ def test_new_validator_learns_of_pending_transactions_and_their_holders() -> Non
         simulation.advance(0.2)
         newcomer = node(simulation, "e")
         assert newcomer.parts.mempool.find(waiting.raw) is not None
-        assert newcomer.replication.holders(sha256(*waiting.attachments).digest(), "ab") == 2
+        assert newcomer.replication.holders(next(iter(waiting.by_hash)), "ab") == 2
         simulation.heal()
         simulation.until(lambda: {it.state for it in simulation.submissions} == {"acknowledged"})

@@ -37,7 +37,7 @@ class Network:
         self.simulation.until(lambda: submission.state == "acknowledged")
         self.simulation.advance(1)
         assert self.simulation.height("e") == self.simulation.height("a")
-        return sha256(*submission.attachments).digest()
+        return next(iter(submission.by_hash))
 
     def obtain(self, *hashes: bytes, required: bool = True) -> "asyncio.Task[None]":
         work = self.observer.backend.obtain(hashes, required=required)

@@ -5,12 +5,13 @@ from msgspec.structs import replace
 from chain.keys import SigningKey
 from chain.transaction import SIGNED, Transaction, sign_transaction
 from ledger.actions import ACTION, Action
+from ledger.ids import member_owned
 from ledger.schema.identity import KeyRotate
 from simulator.consortium import VALID_MS, enroll_action
 from simulator.simulation import Simulation
 from tests.simulator.defects import gossip
 
-CLINICIAN = bytes(range(16))
+CLINICIAN = member_owned(bytes(range(16)), "a")
 OLD, NEW = SigningKey(b"o" * 32), SigningKey(b"n" * 32)
 
 

@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.keys import SigningKey
+from chain.ownership import attachment_hash, owned
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from consensus.evidence import EVIDENCE, Evidence, SignedVote
 from consensus.messages import (
@@ -26,7 +27,7 @@ from consensus.messages import (
     ViewChange,
 )
 from ledger.actions import ACTION
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.schema.record import CategoryOpen
 from limits.usage import Producer
 from p2p.mesh import Channel
@@ -202,8 +203,10 @@ class ManyPrincipals(Flooder):
 
     def begin(self) -> None:
         consortium = self.simulation.consortium
-        self.names = [consortium._next_nonce() for _ in range(self.principals)]
-        enrollments = [enroll_action(name) for name in self.names]
+        self.names = [
+            member_owned(consortium._next_nonce(), self.me) for _ in range(self.principals)
+        ]
+        enrollments = [enroll_action(name, self.me) for name in self.names]
         raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *enrollments)
         self.senders = cycle(self.names)
         self.simulation.loop.call_later(
@@ -221,14 +224,14 @@ class ManyPrincipals(Flooder):
         """Returns a transaction with `contents` inline and `invented` nonexistent attachments."""
         consortium, sender = self.simulation.consortium, next(self.senders)
         nonce, owner = consortium._next_nonce(), organization_owner(self.me)
-        named = [(sha256(each).digest(), len(each)) for each in contents]
-        named += [(digest, 1_000) for digest in self.hashes(invented)]
+        named = [(attachment_hash(each, sender), len(each)) for each in contents]
+        named += [(owned(digest, sender), 1_000) for digest in self.hashes(invented)]
         actions = [CategoryOpen(owner, nonce, digest) for digest, _ in named]
         transaction = Transaction(
             sender,
             nonce,
             self.machine.clock.wall_ms() + self.valid_ms,
-            tuple(ACTION.encode(each) for each in actions or [enroll_action(nonce)]),
+            tuple(ACTION.encode(each) for each in actions or [enroll_action(nonce, self.me)]),
             tuple(AttachmentRef(*each) for each in named),
         )
         key = SigningKey(sender.ljust(32, b"p"))

@@ -1,7 +1,6 @@
 """Whole networks in virtual time, under one fault at a time."""
 
 import asyncio
-from hashlib import sha256
 
 import pytest
 
@@ -79,7 +78,7 @@ def test_large_attachment_is_uploaded_first() -> None:
         simulation.advance(1)
         submission = simulation.submit("b", attachment_bytes=300_000)
         simulation.until(lambda: all_acknowledged(submission))
-        digest = sha256(submission.attachments[0]).digest()
+        (digest,) = submission.by_hash
         stores = [each.process.node.parts.attachments for each in simulation.machines.values()]  # type: ignore[union-attr]
         assert sum(store.has(digest) for store in stores) >= 3
 

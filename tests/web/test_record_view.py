@@ -4,6 +4,7 @@ import base64
 import json
 import re
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -464,12 +465,18 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
         content = json.dumps(result(f"{2000 + value % 20}-01-01", measured(value))).encode()
         named = content_id_of(key, consortium.network.chain_id, record, 1)
         sealed = seal_content(content, named, key, random_bytes, label_of(content))
-        hashes = {"ciphertext": sealed.hash.hex(), "key_commitment": sealed.key_commitment.hex()}
+        hashes = {
+            "ciphertext": sha256(sealed.attachment).hexdigest(),
+            "key_commitment": sealed.key_commitment.hex(),
+        }
         entry = template["record"] | {"content": template["record"]["content"] | hashes}
         text = base64.urlsafe_b64encode(sealed.attachment).decode()
         if value == count // 2:
             withheld.append(sealed.attachment)
-            page.route(f"**/{sealed.hash.hex()}", lambda route, _: waiting.append(route))
+            page.route(
+                f"**/{sha256(sealed.attachment).hexdigest()}",
+                lambda route, _: waiting.append(route),
+            )
             return template | {
                 "id": record.hex(),
                 "record": entry,

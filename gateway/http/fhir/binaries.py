@@ -111,7 +111,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     owner = destination.owner
     size = await _declared_size(context)
     head, tail = head_and_tail(media_type, rest)
-    record = new_record_id(owner, context.store.chain.random(16))
+    record = new_record_id(owner, context.store.chain.random(16), context.store.chain.owner)
     key = await context.store.writer.key_for(owner, destination.category)
     uploaded = await _upload(context, record, key, (head, size, tail))
 

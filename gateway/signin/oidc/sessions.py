@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Kind, MedlockError, Rejected
+from chain.ownership import owned
 from gateway.core.chain import Chain
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
@@ -193,14 +194,15 @@ class StaffSessions:
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
         """Returns the principal ID for the provider's user `subject`. If that ID is taken, the next
-        in a derived sequence is used, because another member could see an ID in a pending
-        transaction and enroll it first."""
+        in a derived sequence is used, because an administrator of this organization could enroll
+        it first."""
 
         def is_usable(candidate: bytes) -> bool:
             entry = queries.principal(self._chain.state, candidate)
             return entry is None or may_lease(entry, self._chain.member, kind)
 
-        return next(filter(is_usable, (self._id(subject, kind, attempt) for attempt in count())))
+        ids = (owned(self._id(subject, kind, attempt), self._chain.owner) for attempt in count())
+        return next(filter(is_usable, ids))
 
     def _id(self, *parts: str | int) -> bytes:
         named = json.dumps([self.issuer, *parts]).encode()

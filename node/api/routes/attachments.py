@@ -33,7 +33,7 @@ from storage.errors import (
 ROUTES: Final = Router()
 OCTETS: Final = "application/octet-stream"
 QUOTA_RETRY_S: Final = 10
-_HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment")
+_HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment, with its sender's owner tag")
 
 
 @ROUTES.route(
@@ -75,7 +75,7 @@ async def put_attachment(call: Call) -> web.Response:
             "attachment.mismatch",
             "the content does not match the hash or Content-Length",
             field="body",
-            fix="send the whole attachment, with its SHA-256 in the path",
+            fix="send the whole attachment, with its hash in the path",
         ) from None
     except QuotaExceeded:
         raise Busy("attachment.quota", QUOTA_EXCEEDED, QUOTA_RETRY_S) from None

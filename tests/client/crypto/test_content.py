@@ -1,7 +1,5 @@
 """Tests that content decrypts only if it is complete and has the right content ID and key."""
 
-from hashlib import sha256
-
 import msgspec
 import pytest
 from hypothesis import given, settings
@@ -56,7 +54,6 @@ def test_round_trip(size: int, key: CategoryKey, content_id: ContentId, rng: Ran
     content = rng(size)
     sealed = seal_content(content, content_id, key, rng)
     assert open_content(sealed.attachment, content_id, key, sealed.key_commitment) == content
-    assert sealed.hash == sha256(sealed.attachment).digest()
 
 
 def test_each_version_gets_its_own_key(

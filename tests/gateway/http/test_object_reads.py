@@ -36,7 +36,7 @@ async def test_each_reader_declares_the_objects_that_it_may_wait_for(
     record = (await harness.a.post("/CarePlan", large)).document["id"]
     await harness.a.post("/CarePlan", plan(pseudonym))
     cited = (await harness.a.get(f"{api}/records/{record}/reference")).document["reference"]
-    case = new_case_id(pseudonym, bytes(16))
+    case = new_case_id(pseudonym, bytes(16), harness.a.staff["clinician"].principal)
     await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, bytes.fromhex(cited)))
     await harness.submit(wallet, CarePlanRespond(case, 1, "accept", None))
     await harness.settled()

@@ -288,7 +288,10 @@ async def test_earlier_proposals_do_not_hide_a_repeated_separation(harness: Harn
     stranger = bytes.fromhex(pseudonym(await harness.a.post("/Patient", person("Other", "9"))))
     patient, clinician = bytes.fromhex(father[:32]), harness.a.staff["clinician"]
     for first in range(0, 4_096, 32):
-        ids = (new_case_id(patient, each.to_bytes(16)) for each in range(first, first + 32))
+        ids = (
+            new_case_id(patient, each.to_bytes(16), clinician.principal)
+            for each in range(first, first + 32)
+        )
         proposals = (PatientSeparate(each, clinician.principal, stranger, ()) for each in ids)
         await harness.submit(clinician, *proposals)
     harness.clock.now_s += 1

@@ -14,6 +14,7 @@ from gateway.records.deferred import DeferredAccesses
 from gateway.records.local_log import LOG_FILE, LocalLog, LocalLogBroken
 from ledger import queries
 from ledger.access.local_log import EMPTY
+from ledger.ids import member_owned
 from ledger.schema.identity import PRINCIPAL, OrganizationRekey, PrincipalEnroll
 from node.backend import Busy
 from tests.gateway.following import Consumers, opens
@@ -112,7 +113,8 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     else:
         read = harness.a.local_log.pending(EMPTY)[0]
         log = LocalLog(harness.path, b"another key")
-        log.append([replace(read, access=read.access[:16] * 2, purpose="PUBHLTH")], 1)
+        other = member_owned(read.access[:16] * 2, "hospital-a")
+        log.append([replace(read, access=other, purpose="PUBHLTH")], 1)
         stolen = harness.hospitals.staff["hospital-a"]["service"]
         assert (await harness.submit(stolen, *log.pending(EMPTY))).ok
         log.close()

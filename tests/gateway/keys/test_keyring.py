@@ -110,7 +110,7 @@ async def test_key_found_during_an_erasure_is_not_cached(
     name, attachments = harness.name(record), harness.solo.attachments
     read_before = {each: attachments.read(each) for each in attachments.stored()}
     monkeypatch.setattr(attachments, "read", read_before.get)
-    case = new_case_id(harness.anna.principal, b"erase all of her")
+    case = new_case_id(harness.anna.principal, b"erase all of her", harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok

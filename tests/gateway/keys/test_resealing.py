@@ -16,6 +16,7 @@ from gateway.records.writing import Destination, NewPatient
 from gateway.signin.staff_names import ReaderIntroducer
 from ledger.access import patient_queries
 from ledger.identity import changes
+from ledger.ids import member_owned
 from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import decoded
@@ -78,6 +79,8 @@ async def replaced(harness: Harness, old: Wallet) -> Wallet:
 async def test_first_keys_open_other_authors_records_only_after_the_wait(
     harness: Harness,
 ) -> None:
+    pseudonym = member_owned(harness.anna.principal, "hospital-a")
+    harness.anna = replace(harness.anna, principal=pseudonym)
     anna, doctor = harness.anna, harness.a.clinician
     (harness.path / "staff.toml").write_text(f'{doctor.principal.hex()} = "Dr Ada Blum"')
     first = await Consumers(harness, harness.a).writer.write(

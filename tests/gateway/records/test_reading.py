@@ -280,7 +280,7 @@ async def test_emergency_opens_only_the_summary(harness: Harness) -> None:
     clinician, requester = harness.b.clinician, harness.b.requester("ETREAT")
     with pytest.raises(Denied):
         await harness.b.reader.open(requester, [summary])
-    case = new_case_id(harness.anna.principal, b"broken glass 016")
+    case = new_case_id(harness.anna.principal, b"broken glass 016", clinician.principal)
     builder = harness.builder(clinician)
     readers = (recipient(harness.anna),)
     builder.add(EmergencyOpen(case, (), builder.note("why", harness.anna.principal, readers)))
@@ -412,7 +412,7 @@ async def test_earlier_version_in_another_category_needs_that_category(
 
 async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     record, other = await harness.register(TEXT, b"stays")
-    case = new_case_id(harness.anna.principal, b"erase one record")
+    case = new_case_id(harness.anna.principal, b"erase one record", harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, record))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok
@@ -426,7 +426,7 @@ async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     name = harness.name(other)
     with harness.a.reader.permissions_for(harness.a.requester()) as permissions:
         assert not permissions.sees(name.owner, name.category, name.author, record)
-    everything = new_case_id(harness.anna.principal, b"erase all of her")
+    everything = new_case_id(harness.anna.principal, b"erase all of her", harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(everything, None, None))).ok
     assert (await harness.submit(administrator, ErasureApprove(everything))).ok
     with pytest.raises(Erased):
@@ -500,9 +500,15 @@ async def test_content_that_contradicts_the_chain_is_unreadable(harness: Harness
     builder = harness.a.chain.builder()
     name = key.name
     builder.add(
-        RecordAmend(record, 2, name.category, name.epoch, elsewhere.hash, elsewhere.key_commitment)
+        RecordAmend(
+            record,
+            2,
+            name.category,
+            name.epoch,
+            builder._attach(elsewhere.attachment),
+            elsewhere.key_commitment,
+        )
     )
-    builder._attach(elsewhere.attachment)
     assert (await harness.finish(builder)).ok
     with pytest.raises(Unreadable) as unreadable:
         await harness.a.reader.open(harness.a.requester(), [record])

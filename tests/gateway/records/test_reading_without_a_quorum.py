@@ -97,7 +97,7 @@ async def test_emergency_summary_is_readable_only_with_a_stored_key(
     await harness.register(TEXT)
     key = await harness.open_summary()
     summary = await harness.put(b"allergic to penicillin", key)
-    case = new_case_id(harness.anna.principal, b"broken glass 016")
+    case = new_case_id(harness.anna.principal, b"broken glass 016", harness.b.clinician.principal)
     builder = harness.builder(harness.b.clinician)
     note = builder.note("why", harness.anna.principal, (recipient(harness.anna),))
     builder.add(EmergencyOpen(case, (), note))

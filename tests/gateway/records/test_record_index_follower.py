@@ -7,7 +7,7 @@ from typing import cast
 from gateway.core.follower import FollowedBlock
 from gateway.index.record_index import RecordIndex
 from gateway.index.record_index_follower import RecordIndexUpdater
-from ledger.ids import new_record_id, organization_owner
+from ledger.ids import organization_owner
 from ledger.schema.record import RecordPut, RecordRetract
 from node.backend import FollowedAction
 from tests.gateway.harness import Harness, Hospital
@@ -24,7 +24,7 @@ class RecordingIndex:
 
 
 def put(owner: bytes, number: int) -> RecordPut:
-    return RecordPut(new_record_id(owner, bytes([number]) * 16), bytes(16), 0, bytes(32), bytes(32))
+    return RecordPut(owner + bytes([number]) * 16, bytes(16), 0, bytes(32), bytes(32))
 
 
 def sent(hospital: Hospital, *actions: RecordPut | RecordRetract) -> list[FollowedAction]:

@@ -169,7 +169,7 @@ async def deny(harness: Harness, _: bytes) -> None:
 
 
 async def erase(harness: Harness, _: bytes) -> None:
-    case = new_case_id(harness.anna.principal, bytes(16))
+    case = new_case_id(harness.anna.principal, bytes(16), harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok

@@ -13,7 +13,7 @@ from client.wallets.wallet import load_wallet
 from gateway.core.chain import NoQuorum
 from gateway.records.writing import Destination
 from ledger import queries
-from ledger.ids import new_case_id, organization_owner
+from ledger.ids import new_case_id, new_record_id, organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from tests.gateway.following import Consumers, opens
 from tests.gateway.harness import Harness
@@ -65,7 +65,7 @@ async def test_wallet_is_kept_only_if_the_registration_may_still_commit(
     consumers: Consumers,
 ) -> None:
     patient = consumers.writer.new_patient()
-    record = patient.principal + bytes(16)
+    record = new_record_id(patient.principal, bytes(16), organization_owner("hospital-a"))
     with pytest.raises(Rejected):
         await consumers.writer.write([], lambda draft: draft.retract(record, 2), patients=[patient])
     assert list(patients(consumers).iterdir()) == []
@@ -169,7 +169,7 @@ async def test_rejects_an_unknown_owner(consumers: Consumers) -> None:
 async def test_rejects_writes_for_an_erased_patient(consumers: Consumers) -> None:
     harness = consumers.harness
     await harness.register(TEXT)
-    erasure = new_case_id(harness.anna.principal, bytes(16))
+    erasure = new_case_id(harness.anna.principal, bytes(16), harness.anna.principal)
     assert (await harness.submit(harness.anna, ErasureRequest(erasure, None, None))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(erasure))).ok

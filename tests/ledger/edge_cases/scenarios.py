@@ -792,16 +792,16 @@ def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def declare_storage(_: EdgeCaseHarness, run: str) -> Scenario:
-    yield example("hospital-a-admin", StorageDeclare(key(f"bucket {run}").public))
+    yield example("hospital-a-admin", StorageDeclare(digest(f"bucket {run}")))
 
 
 def mark_block(_: EdgeCaseHarness, run: str) -> Scenario:
-    yield example("hospital-a-service", GatewayMark(key(f"mark {run}").public))
+    yield example("hospital-a-service", GatewayMark(digest(f"mark {run}")))
 
 
 def replace_fencing_token(harness: EdgeCaseHarness, run: str) -> Scenario:
     token = queries.fencing_token(decoded(harness.state), "hospital-a")
-    yield example("hospital-a-service", GatewayFence(token, key(f"token {run}").public))
+    yield example("hospital-a-service", GatewayFence(token, digest(f"token {run}")))
 
 
 def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:

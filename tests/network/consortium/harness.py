@@ -17,6 +17,7 @@ from client.errors import ApiError
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet, load_wallet
 from ledger.actions import ACTION
+from ledger.ids import member_owned
 from ledger.schema.consortium import ProposalVote
 from ledger.schema.identity import PrincipalEnroll
 from node.operator.keys import ADMINISTRATOR_WALLET, find_passphrase
@@ -203,5 +204,7 @@ class Consortium:
         return await async_until(agreed, poll_s=POLL_S)
 
 
-def enrollment() -> PrincipalEnroll:
-    return PrincipalEnroll(random_bytes(16), "clinician", key("anybody").public, ENCRYPTION)
+def enrollment(member: str = B) -> PrincipalEnroll:
+    return PrincipalEnroll(
+        member_owned(random_bytes(16), member), "clinician", key("anybody").public, ENCRYPTION
+    )

@@ -291,7 +291,7 @@ async def test_the_first_member_is_removed(consortium: Consortium) -> None:
 
     await async_until(is_disconnected)
     with pytest.raises(ApiError):
-        await consortium.submit(B, A, enrollment())
+        await consortium.submit(B, A, enrollment(A))
     assert (await consortium.wait_for_exit(A, signal.SIGTERM))[0] == 0
 
 

@@ -6,7 +6,6 @@ The tests restart the nodes from a copy of the device, which lacks everything th
 import asyncio
 import shutil
 from collections.abc import Iterator
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -65,8 +64,8 @@ async def test_acknowledged_writes_survive_a_power_loss_of_all_nodes(
         assert put
         for name in NODES:
             async with network.api(name, "hospital-a") as api:
-                for raw in (raw for built in put for raw in built.attachments):
-                    assert await api.attachment(sha256(raw).digest()) == raw
+                for built in put:
+                    assert [await api.attachment(it) for it in built.hashes] == [*built.attachments]
 
 
 @pytest.mark.parametrize("cut", range(campaign.rounds(1)))

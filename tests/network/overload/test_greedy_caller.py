@@ -115,7 +115,7 @@ async def test_a_caller_that_takes_all_its_shares_does_not_delay_others(network:
             assert median(delays) < DELAY_MAX
             assert await meter.commit_delay(api, COMMITS) <= 2 * usual + NOISE
             content = bytes(range(256)) * 1_200
-            await api.put_attachment(content)
+            await api.put_attachment(content, bytes(16))
 
 
 @pytest.fixture(scope="module")

@@ -50,7 +50,7 @@ async def test_a_large_attachment_is_replicated_on_upload_and_then_committed(
     assert len(large) > CONTENT_BYTES
     height = (await network.wait_for_agreement(idle=True))["height"]
     async with network.api(AT) as api:
-        digest = await api.put_attachment(large)
+        digest = await api.put_attachment(large, BODY.decode(built.signed.body).sender)
 
     async def copied() -> bool:
         """Checks the disks, because the API responds with an error for a missing attachment."""

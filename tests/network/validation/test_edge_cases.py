@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cache
-from hashlib import sha256
 from itertools import count, cycle
 from urllib.parse import parse_qsl
 
@@ -19,6 +18,7 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from chain.errors import InvalidMessage
+from chain.ownership import attachment_hash
 from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
 from client.api import Client
@@ -28,7 +28,7 @@ from client.errors import ApiError
 from client.transport import Request
 from gateway.http.fhir.context import BASE
 from ledger.actions import ACTION, Action
-from ledger.ids import organization_owner
+from ledger.ids import member_owned, organization_owner
 from ledger.rules import attachments_of
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import AccessLog
@@ -48,6 +48,7 @@ from tests.ledger.edge_cases.harness import (
     by,
     members,
 )
+from tests.ledger.edge_cases.owners import Owners
 from tests.ledger.edge_cases.scenarios import (
     UNREPEATABLE,
     founding,
@@ -103,6 +104,7 @@ class ScenarioRunner:
     def __init__(self, network: Testnet, apis: list[Client]) -> None:
         self.harness = EdgeCaseHarness()
         self.harness.genesis_hash = network.network.genesis_hash
+        self.owners = Owners(self.harness.gateways)
         self._network = network
         self._apis = cycle(apis)
         self._attachments = 0
@@ -128,7 +130,9 @@ class ScenarioRunner:
             if organization == "hospital-b":
                 staff |= dict.fromkeys(OPENERS, "clinician")
             for name, kind in staff.items():
-                builder.add(PrincipalEnroll(person(name), kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
+                new = member_owned(person(name), organization)
+                self.owners.learn(person(name), new)
+                builder.add(PrincipalEnroll(new, kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
             done = await next(self._apis).submit(builder.sign(in_half_an_hour_ms()).raw)
             assert done.result == OK
 
@@ -201,7 +205,7 @@ class ScenarioRunner:
             action = replace(action, replaces=self._offered.get(action.replaces, action.replaces))
         if isinstance(action, HandoverAccept):
             return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
-        if sender in self.harness.gateways and getattr(action, "actor", None) == person(sender):
+        if getattr(action, "actor", None) == self.owners.replaced(person(sender)):
             action = replaced(action, ("actor",), self.harness.gateways[sender][0])
         named = {hashed for _, hashed in attachments_of(action)}
         for spot in locations_of(action):
@@ -212,7 +216,7 @@ class ScenarioRunner:
                 is_key = spot.steps == ("seals",) and not isinstance(action, ProductRegister)
                 if is_key and author in ROLES:
                     content = self._sealed(author, action)
-                hashed = sha256(content).digest()
+                hashed = attachment_hash(content, self.owners.sender(sender))
                 if isinstance(action, HandoverOffer | RecordPut):
                     self._offered[spot.value] = hashed
                 self.harness.contents[hashed] = content
@@ -244,8 +248,12 @@ class ScenarioRunner:
             if first.emergency not in self._opened_by:
                 self._opened_by[first.emergency] = next(self._openers)
             step = step._replace(sender=self._opened_by[first.emergency])
+        self.patients |= {it.patient for it in step.actions if isinstance(it, PatientRegister)}
+        is_patient = person(step.sender) in self.patients
+        member = next((each for each in ROLES if step.sender.startswith(each)), "hospital-a")
+        author = self.owners.sender(step.sender) if is_patient else organization_owner(member)
+        step = self.owners.tagged(step, author)
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
-        self.patients |= {each.patient for each in actions if isinstance(each, PatientRegister)}
         raw = self.harness.signed(step._replace(actions=actions))
         contents = []
         with suppress(InvalidMessage):  # Undecodable input is for the node to reject.
@@ -263,6 +271,11 @@ class ScenarioRunner:
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 
+def is_untagged(trial: Trial, code: str) -> bool:
+    """Returns whether the edge case changed an id on a card, so that its owner tag is wrong."""
+    return code == "transaction.not_owner" and ".card." in trial.case.field
+
+
 def patient_of(run: str) -> bytes:
     return person(f"anna {run}")
 
@@ -278,7 +291,9 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
         for each in accepted
-        if (code := codes[each.case]) != "ok" and code not in RACE_CODES
+        if (code := codes[each.case]) != "ok"
+        and code not in RACE_CODES
+        and not is_untagged(each, code)
     }
     assert rejected == set()
     assert len(patients) > PATIENTS_MIN
@@ -299,6 +314,7 @@ async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Test
         for each in rejected
         if (code := codes[each.case]) not in {each.outcome, *RACE_CODES}
         and (each.outcome, each.value, code) != raced
+        and not is_untagged(each, code)
     }
     assert not differing, "\n".join(sorted(differing))
     await check_all_nodes(network)
@@ -355,7 +371,7 @@ async def submit_accepted(
         for case, member in zip(last, NODES[: len(last)], strict=True):
             codes[case] = await runner.replace_key(case, member)
         patients = (patient_of(str(run)) for run in range(1, len(first) + 1))
-        return codes, [each for each in patients if each in runner.patients]
+        return codes, [runner.owners.replaced(each) for each in patients if each in runner.patients]
 
 
 async def unreadable(network: Testnet, patients: list[bytes]) -> set[str]:

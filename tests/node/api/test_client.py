@@ -40,7 +40,7 @@ async def use_every_call(node: Node, api: Client) -> None:
     nobody = await api.state(PRINCIPAL.key(bytes(16)), node.solo.genesis)
     assert nobody.value is None
     assert (await api.get_json("/v1/status"))["height"] == 1
-    digest = await api.put_attachment(b"large")
+    digest = await api.put_attachment(b"large", bytes(16))
     assert await api.attachment(digest) == b"large"
     assert b"".join([each async for each in api.attachment_chunks(digest)]) == b"large"
 
@@ -63,7 +63,8 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     standing = (CategoryKey(name, b"k" * 32),)
     consent = own.grant_consent(patient, reader.id, Provision(), standing, reader)
     own.add(CarePlanRespond(plan, 1, "accept", None))
-    own.add(GoalReport(plan, b"r" * 16, b"g" * 32))
+    reported = own.new_id()
+    own.add(GoalReport(plan, reported, b"g" * 32))
     own.appoint_proxy(
         card(node.cast.proxy), node.cast.proxy.signing_key, ProxyScope(("read",)), new=True
     )
@@ -85,7 +86,7 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     (listed,) = [each async for each in api.items(endpoints.CARE_PLANS, patient)]
     assert (listed.id, listed.entry.answer) == (plan, "accept")
     assert [it async for it in api.items(endpoints.PLAN_VERSIONS, plan)] == [listed.entry]
-    assert [each.id async for each in api.items(endpoints.GOAL_REPORTS, plan)] == [b"r" * 16]
+    assert [each.id async for each in api.items(endpoints.GOAL_REPORTS, plan)] == [reported]
     (asked,) = [each async for each in api.items(endpoints.ERASURES, patient)]
     assert (asked.id, asked.attestations) == (erasure, (MemberAttestation("hospital-a", None),))
     (key_grant,) = [each async for each in api.items(endpoints.KEY_GRANTS, patient)]

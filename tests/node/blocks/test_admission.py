@@ -1,11 +1,10 @@
 """Admission, which is strict for API clients and lenient for gossip."""
 
-from hashlib import sha256
-
 import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from chain.ownership import attachment_hash
 from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED, AttachmentRef
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
@@ -76,7 +75,10 @@ def test_inline_attachments_must_be_named_and_within_the_size_limit(strict: bool
 
 def test_attachment_must_have_the_declared_size() -> None:
     with LoneValidator() as one:
-        digest, consortium = sha256(b"sealed").digest(), one.simulation.consortium
+        digest, consortium = (
+            attachment_hash(b"sealed", organization_owner("a")),
+            one.simulation.consortium,
+        )
         opening = CategoryOpen(organization_owner("a"), bytes(16), digest)
         named = (AttachmentRef(digest, 1),)
         raw = consortium._signed("a", bytes(16), one.now_ms + 60_000, (opening,), named)

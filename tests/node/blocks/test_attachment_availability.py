@@ -4,7 +4,6 @@ attachment erased by naming it in its own record."""
 import asyncio
 import threading
 from collections.abc import Sequence
-from hashlib import sha256
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -28,17 +27,18 @@ from node.member import MemberNode
 from p2p.wire import TransactionBatch, TransactionItem
 from storage.errors import QuotaExceeded
 from storage.packs import Location
-from tests.node.cluster import NAMES, Cluster, cluster
+from tests.node.cluster import NAMES, Cluster, cluster, hash_of
 from tests.support import campaign
 from tests.support.waiting import TIMEOUT_S
 
 SEALS = b"the victim's sealed key"
-DIGEST = sha256(SEALS).digest()
+DIGEST = hash_of(SEALS)
 
 
-def naming(four: Cluster, sender: str, nonce: int, *seals: bytes) -> bytes:
-    """Returns a transaction of `sender` that names `seals` as attachments."""
-    digests = [sha256(each).digest() for each in seals]
+def naming(four: Cluster, nonce: int, *seals: bytes) -> bytes:
+    """Returns a transaction of hospital A that names `seals` as attachments."""
+    sender = "hospital-a"
+    digests = [hash_of(each) for each in seals]
     owner, category = organization_owner(sender), nonce.to_bytes(16, "little")
     actions: Sequence[Action] = [
         CategoryOpen(owner, category[:15] + bytes([index]), each)
@@ -73,18 +73,14 @@ async def test_committed_attachment_cannot_be_named_again(tmp_path: Path) -> Non
             four.nodes[name].node.parts.mempool._settled.ids.clear()
             for attachments in ((SEALS,), ()):
                 with pytest.raises(InvalidMessage) as refused:
-                    await four.nodes[name].backend.submit(
-                        naming(four, "hospital-b", 7, SEALS), attachments
-                    )
+                    await four.nodes[name].backend.submit(naming(four, 7, SEALS), attachments)
                 assert refused.value.code == "attachment.committed_already"
                 assert refused.value.field == "attachments[0].hash"
         again = await four.nodes["wholesaler"].backend.submit(raw, (SEALS,))
         assert again == SIGNED.decode(raw).id, "resubmitting the same transaction is not an error"
         four.nodes["manufacturer"].node.parts.attachments.erase([DIGEST])
         with pytest.raises(InvalidMessage) as refused:
-            await four.nodes["manufacturer"].backend.submit(
-                naming(four, "hospital-b", 8, SEALS), ()
-            )
+            await four.nodes["manufacturer"].backend.submit(naming(four, 8, SEALS), ())
         assert refused.value.code == "attachment.committed_already"
 
 
@@ -94,7 +90,7 @@ async def test_block_that_reuses_an_attachment_gets_no_vote(tmp_path: Path) -> N
         assert (await committed(four, "hospital-a", four.sealed(SEALS), SEALS)).ok
         voter = four.nodes["hospital-b"].node
         for in_its_pool in (False, True):
-            raw = naming(four, "wholesaler", 9, SEALS)
+            raw = naming(four, 9, SEALS)
             byzantine = four.nodes["wholesaler"].node
             executed = await proposal(byzantine, raw)
             if in_its_pool:
@@ -140,7 +136,7 @@ async def proposal(node: MemberNode, *raws: bytes) -> Executed:
 async def test_block_that_names_an_attachment_twice_gets_no_vote(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
         four.nodes["hospital-b"].node.parts.attachments.put(DIGEST, SEALS)
-        both = (four.sealed(SEALS), naming(four, "wholesaler", 3, SEALS))
+        both = (four.sealed(SEALS), naming(four, 3, SEALS))
         executed = await proposal(four.nodes["wholesaler"].node, *both)
         with pytest.raises(InvalidBlock, match=r"block\.repeated_attachment"):
             await four.nodes["hospital-b"].node.validate(
@@ -153,7 +149,7 @@ async def test_first_of_two_pending_transactions_commits_and_the_other_is_droppe
 ) -> None:
     """The second must leave every mempool, or nodes would suspect the primary of censoring it."""
     async with cluster(tmp_path) as four:
-        both = four.sealed(SEALS), naming(four, "hospital-b", 4, SEALS)
+        both = four.sealed(SEALS), naming(four, 4, SEALS)
         for each in four.nodes.values():
             each.node.parts.attachments.put(DIGEST, SEALS)
             for raw in both:
@@ -206,7 +202,7 @@ async def test_attachments_of_a_rejected_transaction_can_be_used_by_the_next(
                 (AttachmentRef(DIGEST, len(SEALS)),),
             ),
         )
-        right = naming(four, "hospital-b", 5, SEALS)
+        right = naming(four, 5, SEALS)
         node = four.nodes["hospital-a"].node
         both = [Offered(raw, (SEALS,)) for raw in (twice, right)]
         outcomes = node.admission.admit(both, node.parameters, strict=False)
@@ -233,8 +229,8 @@ async def test_transaction_whose_uploaded_attachment_was_dropped_does_not_halt_t
     """Two gossiped transactions name one uploaded attachment. The first is rejected, so every node
     drops the attachment, and no validator could vote for a block with the second."""
     async with cluster(tmp_path) as four:
-        assert (await committed(four, "hospital-a", naming(four, "hospital-a", 1, b"a"), b"a")).ok
-        both = naming(four, "hospital-a", 1, SEALS), naming(four, "hospital-a", 2, SEALS)
+        assert (await committed(four, "hospital-a", naming(four, 1, b"a"), b"a")).ok
+        both = naming(four, 1, SEALS), naming(four, 2, SEALS)
         batch = TransactionBatch(tuple(TransactionItem(raw, ()) for raw in both))
         await four.stop("wholesaler")
         for each in four.nodes.values():
@@ -250,7 +246,7 @@ async def test_attachment_sent_twice_does_not_stand_in_for_another(tmp_path: Pat
     async with cluster(tmp_path) as four:
         one = four.nodes["hospital-b"]
         one.node.parts.attachments.put(DIGEST, SEALS)
-        await one.backend.submit(naming(four, "hospital-b", 1, SEALS, b"b"), (b"b", b"b"))
+        await one.backend.submit(naming(four, 1, SEALS, b"b"), (b"b", b"b"))
         one.node.parts.attachments.drop([DIGEST])
         assert not one.node.has_work()
 
@@ -301,7 +297,7 @@ async def test_restart_repairs_a_crash_before_attachments_were_marked_committed(
 async def test_mempool_rejects_an_attachment_that_a_block_just_committed(tmp_path: Path) -> None:
     """The transaction was verified before the block and reaches the mempool after it."""
     async with cluster(tmp_path) as four:
-        raw = naming(four, "hospital-b", 6, SEALS)
+        raw = naming(four, 6, SEALS)
         pool = Mempool(MempoolLimits())
         pool.add(entry(four, raw))
         assert [each.prepared.raw for each in pool.settle([DIGEST])] == [raw]
@@ -316,7 +312,7 @@ async def test_blocks_are_decided_while_an_erasure_overwrites_its_files(
 ) -> None:
     """A campaign erases 1 GiB, which takes as long as many blocks."""
     content = b"x" * (1 << 30 if campaign.rounds(0) else 100)
-    digest = sha256(content).digest()
+    digest = hash_of(content)
     async with cluster(tmp_path) as four:
         await four.stop("wholesaler")  # Every block now needs the votes of hospital B.
         store = four.nodes["hospital-b"].node.parts.attachments

@@ -6,7 +6,6 @@ For each code, a block with exactly that fault is rejected, and the same block w
 import ast
 from collections.abc import Callable
 from contextlib import nullcontext
-from hashlib import sha256
 from pathlib import Path
 from typing import Final
 from unittest.mock import patch
@@ -15,7 +14,9 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import Block, transaction_root
+from chain.ownership import attachment_hash
 from chain.transaction import SIGNED, SignedTransaction
+from ledger.ids import organization_owner
 from ledger.schema.goods import PartyRegister
 from ledger.schema.identity import PrincipalEnroll
 from node.blocks.authentication import check_body
@@ -196,7 +197,9 @@ def attachment_from_earlier_block(one: LoneValidator, faulty: bool) -> Executed:
     one.hold(b"sealed")
     one.pool(raw)
     if faulty:
-        one.node.parts.attachments.mark_committed([sha256(b"sealed").digest()])
+        one.node.parts.attachments.mark_committed(
+            [attachment_hash(b"sealed", organization_owner("a"))]
+        )
     return validate(one, one.executed(raw).block)
 
 

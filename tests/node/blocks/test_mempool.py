@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Container
+from contextlib import suppress
 from itertools import count, islice, permutations
 from types import SimpleNamespace
 from typing import Any
@@ -180,3 +181,16 @@ def test_unreplicated_transaction_is_parked_until_its_attachments_gain_a_replica
     assert len(chosen(pool, 9, {b"x", b"y", b"z"})) == 3
     assert len(pool.remove([b"0", b"1", b"2"])) == 3
     assert len(pool) == pool.bytes == 0
+
+
+def test_reports_evicted_and_expired_transactions() -> None:
+    pool, reported = Mempool(MempoolLimits(transactions_max=8)), []
+    pool.on_drop = lambda dropped, error: reported.append((int(dropped), error.code))
+    with suppress(Busy):
+        for number in count(1):
+            pool.add(entry(number))
+    added = len(pool)
+    pool.add(entry(0, lane=0))
+    assert reported == [(added, "mempool.dropped")]
+    pool.expire(900)
+    assert sorted(reported) == [(each, "mempool.dropped") for each in range(added + 1)]

@@ -45,7 +45,7 @@ from consensus.messages import (
     ViewChange,
 )
 from ledger.actions import ACTION, Action
-from ledger.ids import restored_principal
+from ledger.ids import member_owned, restored_principal
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
@@ -227,14 +227,18 @@ class Peers:
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(3)]
         node, transport = node_entry("a", consensus_key.public), self.key("a", b"t")
         founder = self.key("e", b"a")
-        staff = (GenesisPrincipal(bytes(16), "administrator", founder.public, ENCRYPTION),)
+        staff = (
+            GenesisPrincipal(
+                member_owned(bytes(16), "e"), "administrator", founder.public, ENCRYPTION
+            ),
+        )
         card = sign_card(Member("e", "E", "clinic", ENCRYPTION, staff, None), [founder])
         restored = restored_principal(self.genesis_hash, founder.public)
         new_staff = (GenesisPrincipal(restored, "administrator", founder.public, ENCRYPTION),)
         new_card = sign_card(Member("e", "E", "clinic", ENCRYPTION, new_staff, None), [founder])
         actions: tuple[Action, ...] = (
-            ProposalOpen(bytes(16), OrganizationAdmit(card)),
-            ProposalOpen(bytes(16), OrganizationRestore("e", new_card)),
+            ProposalOpen(member_owned(bytes(16), "a"), OrganizationAdmit(card)),
+            ProposalOpen(member_owned(bytes(16), "a"), OrganizationRestore("e", new_card)),
             ProposalRecount(bytes(16), (ready[2],)),
             NodeAnnounce(node, ready[0], sign_transport_owner(transport, self.genesis_hash, "a")),
             ProposalVote(bytes(16), "for", (ready[1],)),

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -18,7 +17,7 @@ from node.network.source import PROBE_BYTES
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
 from storage.attachments import AttachmentStore, AttachmentWriter
-from tests.node.cluster import NAMES, Cluster, cluster
+from tests.node.cluster import NAMES, Cluster, cluster, hash_of
 from tests.support.waiting import TIMEOUT_S, async_until
 
 LARGE = bytes(range(256)) * 1_200
@@ -32,7 +31,7 @@ def store(four: Cluster, name: str) -> AttachmentStore:
 @pytest.mark.guarantee("C13")
 async def test_upload_replicates_before_a_transaction_names_it(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        digest = sha256(LARGE).digest()
+        digest = hash_of(LARGE)
         store(four, "hospital-b").put(digest, LARGE)
         four.nodes["hospital-b"].backend.uploaded(digest, len(LARGE))
         await async_until(lambda: all(store(four, name).has(digest) for name in NAMES))
@@ -51,7 +50,7 @@ async def test_large_attachment_is_not_proposed_until_a_quorum_has_it(tmp_path: 
     async with cluster(tmp_path) as four:
         for name in ("wholesaler", "manufacturer"):
             await four.stop(name)
-        digest = sha256(LARGE).digest()
+        digest = hash_of(LARGE)
         store(four, "hospital-a").put(digest, LARGE)
         backend = four.nodes["hospital-a"].backend
         backend.uploaded(digest, len(LARGE))
@@ -72,7 +71,7 @@ async def test_understated_size_does_not_let_a_large_attachment_skip_replication
 ) -> None:
     """The backups would have to download it within the view timeout."""
     async with cluster(tmp_path) as four:
-        digest, node = sha256(LARGE).digest(), four.nodes["hospital-a"].node
+        digest, node = hash_of(LARGE), four.nodes["hospital-a"].node
         store(four, "hospital-a").put(digest, LARGE)
         honest = BODY.decode(SIGNED.decode(four.sealed(LARGE)).body)
         raw = four.sign("hospital-a", replace(honest, attachments=(AttachmentRef(digest, 1),)))
@@ -84,7 +83,7 @@ async def test_old_announcements_expire_unless_a_proposal_may_need_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
-        hashes = held, named, _ = tuple(sha256(each).digest() for each in (b"a", b"b", b"c"))
+        hashes = held, named, _ = tuple(hash_of(each) for each in (b"a", b"b", b"c"))
         store(four, "hospital-a").put(held, b"a")
         here = four.nodes["hospital-a"].node.replication
         here.announced("wholesaler", AttachmentHave(hashes))
@@ -97,7 +96,7 @@ async def test_old_announcements_expire_unless_a_proposal_may_need_them(
 
 async def test_reconnecting_node_learns_who_has_pending_attachments(tmp_path: Path) -> None:
     async with cluster(tmp_path) as four:
-        digest = sha256(LARGE).digest()
+        digest = hash_of(LARGE)
         await four.stop("wholesaler")
         store(four, "hospital-a").put(digest, LARGE)
         four.nodes["hospital-a"].backend.uploaded(digest, len(LARGE))
@@ -112,7 +111,7 @@ async def test_offers_use_only_part_of_the_quota(
     async with cluster(tmp_path) as four:
         kept = store(four, "wholesaler")
         kept._pending.budget.total = 4 * len(LARGE)
-        contents = {sha256(raw).digest(): raw for raw in (LARGE, LARGE[::-1])}
+        contents = {hash_of(raw): raw for raw in (LARGE, LARGE[::-1])}
         for digest, raw in contents.items():
             store(four, "hospital-a").put(digest, raw)
             four.nodes["hospital-a"].backend.uploaded(digest, len(raw))
@@ -131,14 +130,14 @@ async def test_offer_with_a_wrong_or_excessive_size_is_not_stored(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path) as four:
-        digest = sha256(LARGE).digest()
+        digest = hash_of(LARGE)
         store(four, "hospital-a").put(digest, LARGE)
         node = four.nodes["wholesaler"].node
         most = node.parameters.attachment_bytes_max
         for size in (0, len(LARGE) - 1, most + 1):
             node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(digest, size)))
         await async_until(lambda: not node.replication._peers["hospital-a"].offers)
-        honest = sha256(b"honest").digest()
+        honest = hash_of(b"honest")
         store(four, "hospital-a").put(honest, b"honest")
         node.frame("hospital-a", Channel.BULK, *encode(AttachmentOffer(honest, 6)))
         await async_until(lambda: node.parts.attachments.has(honest))
@@ -149,7 +148,7 @@ async def test_peer_with_an_impossible_size_is_penalized_and_another_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
-        digest = sha256(LARGE).digest()
+        digest = hash_of(LARGE)
         for name in ("hospital-a", "hospital-b"):
             store(four, name).put(digest, LARGE)
         most = four.nodes["wholesaler"].node.parameters.attachment_bytes_max
@@ -167,7 +166,7 @@ async def test_size_that_a_peer_claims_does_not_use_the_senders_quota(
         content, peer, victim = 20 * LARGE, store(four, "hospital-b"), store(four, "wholesaler")
         for name in ("hospital-a", "manufacturer"):
             await four.stop(name)
-        peer.put(sha256(content).digest(), content)
+        peer.put(hash_of(content), content)
         await four.nodes["hospital-b"].backend.submit(four.sealed(content), ())
         reserved, writer = [], victim.writer
 
@@ -180,7 +179,7 @@ async def test_size_that_a_peer_claims_does_not_use_the_senders_quota(
         await async_until(lambda: bool(reserved))
         assert reserved[0] == (2 * len(content), account_of("hospital-b"))
         monkeypatch.delattr(peer, "size")
-        await async_until(lambda: victim.has(sha256(content).digest()))
+        await async_until(lambda: victim.has(hash_of(content)))
         assert reserved[-1] == (
             len(content),
             account_of("hospital-a", four.principal("hospital-a")),
@@ -216,7 +215,7 @@ async def test_vote_fetches_its_attachments_even_if_the_wanted_list_is_full(
         busy.replication.want([bytes([each]) * 32 for each in range(5)], "hospital-a", bytes(16))
         assert len(busy.replication._wanted) == 2
         small = b"small, but uploaded"
-        digest = sha256(small).digest()
+        digest = hash_of(small)
         store(four, "hospital-a").put(digest, small)
         backend = four.nodes["hospital-a"].backend
         place = await backend.committed(await backend.submit(four.sealed(small), ()), 20)
@@ -263,7 +262,7 @@ async def test_catches_up_when_every_block_fills_a_range(
 async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
     """A node that is catching up sees an attachment's commit before its erasure."""
     async with cluster(tmp_path) as four:
-        digests = [sha256(each).digest() for each in (b"erased here", b"erased on the chain")]
+        digests = [hash_of(each) for each in (b"erased here", b"erased on the chain")]
         for raw, digest in zip((b"erased here", b"erased on the chain"), digests, strict=True):
             store(four, "hospital-a").put(digest, raw)
         node = four.nodes["wholesaler"].node
@@ -279,7 +278,7 @@ async def test_attachment_that_is_erased_during_its_download_is_not_stored(
 ) -> None:
     async with cluster(tmp_path) as four:
         chunks = LARGE * 20
-        digest, here = sha256(chunks).digest(), store(four, "wholesaler")
+        digest, here = hash_of(chunks), store(four, "wholesaler")
         store(four, "hospital-a").put(digest, chunks)
         writer, replication = here.writer, four.nodes["wholesaler"].node.replication
         monkeypatch.setattr(here, "writer", lambda *it: (writer(*it), here.erase([digest]))[0])
@@ -296,7 +295,7 @@ async def test_quota_that_fills_up_during_a_download_does_not_stop_the_node(
     """A small attachment that arrives in chunks is checked against the quota again at the end."""
     async with cluster(tmp_path) as four:
         content, kept = LARGE[:20_000], store(four, "wholesaler")
-        digest, running = sha256(content).digest(), four.nodes["wholesaler"]
+        digest, running = hash_of(content), four.nodes["wholesaler"]
         store(four, "hospital-a").put(digest, content)
         write = AttachmentWriter.write
 
@@ -320,7 +319,7 @@ async def test_fetches_more_attachments_than_fit_in_memory_in_few_requests(
 ) -> None:
     """This happens after catching up on a long chain, when the store has the full list."""
     monkeypatch.setattr(replication, "WANTED_OWNER_MAX", 300)
-    contents = {sha256(each).digest(): each for each in map(str.encode, map(str, range(2_000)))}
+    contents = {hash_of(each): each for each in map(str.encode, map(str, range(2_000)))}
     async with cluster(tmp_path) as four:
         late = four.nodes["wholesaler"]
         others = [name for name in NAMES if name != "wholesaler"]
@@ -356,7 +355,7 @@ def counted(
 async def test_large_attachment_is_fetched_in_chunks(tmp_path: Path) -> None:
     """Small attachments are part of the same request."""
     huge = bytes(range(256)) * 40_000
-    contents = {sha256(each).digest(): each for each in (b"before", huge, b"after")}
+    contents = {hash_of(each): each for each in (b"before", huge, b"after")}
     async with cluster(tmp_path) as four:
         for name in ("hospital-a", "hospital-b"):
             store(four, name).put_many(contents.items())
@@ -372,7 +371,7 @@ async def test_flooding_peer_is_ignored_and_penalized(
 ) -> None:
     async with cluster(tmp_path) as four:
         node = four.nodes["wholesaler"].node
-        honest = sha256(b"honest").digest()
+        honest = hash_of(b"honest")
         node.replication.announced("hospital-b", AttachmentHave((honest,)))
         for number in range(48):
             hashes = tuple((number * 4_096 + each).to_bytes(32, "big") for each in range(4_096))

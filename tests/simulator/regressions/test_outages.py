@@ -11,7 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from chain.certificate import Commit
+from chain.ownership import attachment_hash
 from consensus.messages import Prepare
+from ledger.ids import organization_owner
 from simulator.clients import Submission
 from simulator.consortium import PARAMETERS
 from tests.simulator.regressions import switches
@@ -59,7 +61,7 @@ OUTAGES = (partition, power_cut, restarts)
 def uploaded(simulation: ScriptedSimulation, name: str, size: int) -> tuple[Submission, bytes]:
     """Submits a transaction with an attachment of `size` bytes; returns it and the hash."""
     raw, content = simulation.consortium.with_attachment(name, simulation.now_ms, size)
-    digest = sha256(content).digest()
+    digest = attachment_hash(content, organization_owner(name))
     if size <= SMALL:
         return simulation.submit(name, raw=raw, attachments=(content,)), digest
     process = simulation.machines[name].process
@@ -143,7 +145,7 @@ def test_attachment_is_kept_while_its_transaction_is_pending(
         )
         author, later_ms = simulation.roles[0], simulation.now_ms + 4 * HOUR_MS
         raw, content = simulation.consortium.with_attachment(author, later_ms, LARGE)
-        digest = sha256(content).digest()
+        digest = attachment_hash(content, organization_owner(author))
         simulation.machines[author].process.node.parts.attachments.put(digest, content)
         submission = simulation.submit(author, raw=raw)
         simulation.until(lambda: submission.id != b"", 10)

@@ -18,6 +18,7 @@ import { approve, encodeBody } from "../lib/transactions.js";
 import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
+import { owned } from "../lib/ownership.js";
 import { KeepForm } from "./keep-form.js";
 import { Sheet } from "./sheet.js";
 import SignIn from "./sign-in.js";
@@ -90,10 +91,12 @@ function Start({ opened, offered, ...props }) {
     isProxy ? newWallet("proxy") : newWallet("patient", null, opened.patient),
   );
   const own = isProxy && props.session?.wallet.organization === null && props.session.wallet;
-  const wallet = own || fresh;
 
   async function offer() {
+    const wallet = own || fresh;
     const card = await cardOf(wallet);
+    // A new proxy's ID belongs to the key with which they co-sign.
+    if (isProxy && !own) card.id = wallet.principal = await owned(card.id, card.signing_key);
     await cosigning(opened.code, "card", card);
     offered({ opened, wallet, card });
   }

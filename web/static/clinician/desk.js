@@ -1,7 +1,6 @@
 /** The front desk: registers patients, and connects their first or their new phone. */
 
 import { useEffect, useState } from "preact/hooks";
-import { randomId } from "../lib/bytes.js";
 import { patientOf } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
 import { Invitation } from "../lib/invitation.js";
@@ -104,9 +103,9 @@ function Connect({ session, patient }) {
     session.submit([{ type: "identity.cancel", change }]).then(load.reload);
   const end = () => load.reload().then(() => setCode(""));
   /** @param {Card} card */
-  const actionFor = ({ signing_key, encryption_key }) => ({
+  const actionFor = async ({ signing_key, encryption_key }) => ({
     type,
-    change: patient + randomId(),
+    change: await session.newId(patient),
     actor: session.wallet.principal,
     signing_key,
     encryption_key,

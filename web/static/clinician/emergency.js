@@ -1,6 +1,5 @@
 /** Opens emergency access, then shows when it ends and who reviews it. */
 
-import { randomId } from "../lib/bytes.js";
 import {
   NoteField,
   ifUnavailable,
@@ -27,7 +26,11 @@ function Emergency({ session, patient }) {
 
   /** @param {string} noteText @param {string} home */
   async function begin(noteText, home) {
-    const action = { type: "emergency.open", emergency: patient + randomId(), categories: [] };
+    const action = {
+      type: "emergency.open",
+      emergency: await session.newId(patient),
+      categories: [],
+    };
     await submitWithNote(session, action, {
       noteText,
       patient,

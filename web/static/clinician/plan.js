@@ -115,7 +115,7 @@ function PlanForm({ session, patient, succeed, current }) {
     await session.submit([
       current
         ? { type: "careplan.revise", plan: current.id, version: current.plan.version + 1, document }
-        : { type: "careplan.propose", plan: patient + randomId(), document },
+        : { type: "careplan.propose", plan: await session.newId(patient), document },
     ]);
     await succeed(t("clinician.plan.done"));
   }

@@ -1,7 +1,6 @@
 /** Shows a patient's record to a clinician, with allergies and medications first. */
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { randomId } from "../lib/bytes.js";
 import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
 import { Resource, groupOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
@@ -118,7 +117,7 @@ function Ask({ session, patient }) {
   async function ask({ noteText, days }) {
     const request = {
       type: "access.request",
-      request: patient + randomId(),
+      request: await session.newId(patient),
       purposes: ["TREAT"],
       categories: [],
       valid_until_ms: session.nowMs() + Number(days) * 86_400_000,

@@ -1,7 +1,6 @@
 /** Forms that open, acknowledge and close a recall. */
 
 import { useState } from "preact/hooks";
-import { randomId } from "../lib/bytes.js";
 import { sealNote } from "../lib/notes.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
@@ -65,7 +64,7 @@ async function draftOf(session, { gtin, lots }) {
   }
   return {
     // Choose the ID now, so that a retry cannot open a second recall.
-    recall: randomId(),
+    recall: await session.newId(),
     scope: found.map((each) => each.id).sort(),
     outcomes: [...new Set(found.flatMap((each) => each.outcomes).map((each) => each.id))],
     cut: found.some((each) => each.cut),

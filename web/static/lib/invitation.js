@@ -16,7 +16,7 @@ import { t } from "./i18n.js";
  * @param {object} props
  * @param {Session} props.session
  * @param {string} props.code The code of an open co-signing.
- * @param {(card: Card, enrolled: boolean) => Action} props.actionFor
+ * @param {(card: Card, enrolled: boolean) => Action | Promise<Action>} props.actionFor
  * @param {(card: Card) => unknown} props.done Called after the commit.
  * @param {() => unknown} props.cancelled
  */
@@ -42,7 +42,7 @@ export function Invitation({ session, code, actionFor, done, cancelled }) {
 
   /** @param {Card} card */
   async function confirm(card) {
-    const action = actionFor(card, Boolean(load.data?.enrolled));
+    const action = await actionFor(card, Boolean(load.data?.enrolled));
     validUntilMs.current ||= (await signingMs(session)) + DRAFT_VALIDITY_MS;
     const draft = { nonce, valid_until_ms: validUntilMs.current, action };
     await session.post(`/v1/cosignings/${code}/draft`, draft);

@@ -1,9 +1,10 @@
 /** Encrypted free-text notes, as in `client/crypto/note.py`. */
 
-import { bigEndian, concat, fromBigEndian, fromHex, fromUtf8, hex, random, utf8 } from "./bytes.js";
+import { bigEndian, concat, fromBigEndian, fromHex, fromUtf8, random, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";
-import { decrypt, encrypt, sha256 } from "./crypto.js";
+import { decrypt, encrypt } from "./crypto.js";
 import { openOurs, sealToEach } from "./hpke.js";
+import { attachmentHash } from "./ownership.js";
 import { Problem } from "./problems.js";
 import { keyring } from "./wallet.js";
 /** @import {Recipient} from "./hpke.js" */
@@ -41,7 +42,7 @@ export async function sealNote(session, noteText, patient, recipients) {
   const secret = random(32);
   const seals = await sealToEach(secret, recipients, (recipient) => encode([context, recipient]));
   const raw = encode([1, seals, await encrypt(secret, plain, encode(context))]);
-  return { raw, hash: hex(await sha256(raw)) };
+  return { raw, hash: await attachmentHash(raw, session.wallet.principal) };
 }
 
 /**

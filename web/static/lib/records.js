@@ -3,11 +3,12 @@
  * current entries, and all content is verified against them.
  */
 
-import { concat, fromBase64url, fromHex, hex, randomId, utf8 } from "./bytes.js";
+import { concat, fromBase64url, fromHex, hex, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";
 import { openContent, openHeader } from "./content.js";
 import { sha256 } from "./crypto.js";
 import { openOurs } from "./hpke.js";
+import { isHashOf } from "./ownership.js";
 import { Problem } from "./problems.js";
 import { keyring, ownerId } from "./wallet.js";
 /** @import {CategoryName, ContentId} from "./content.js" */
@@ -121,7 +122,7 @@ export class RecordReader {
     if (!attachment && !this.isSelf) await this.session.get(`/v1/records/${id}`);
     if (!attachment) return this.session.attachment(content.ciphertext, this.options);
     const raw = fromBase64url(attachment);
-    if (hex(await sha256(raw)) !== content.ciphertext) throw new Problem("content.tampered");
+    if (!(await isHashOf(content.ciphertext, raw))) throw new Problem("content.tampered");
     return raw;
   }
 
@@ -172,7 +173,7 @@ export class RecordReader {
     await this.session.submit([
       {
         type: "access.log",
-        access: this.patient + randomId(),
+        access: await this.session.newId(this.patient),
         actor: this.session.wallet.principal,
         category: name.category,
         author: name.author,

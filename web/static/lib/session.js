@@ -6,6 +6,7 @@ import { stored } from "./database.js";
 import { fetchNetwork, isUnreachable, request } from "./node.js";
 import { Problem } from "./problems.js";
 import { loadPart } from "./i18n.js";
+import { isHashOf, owned } from "./ownership.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
 /** @import {Recipient} from "./hpke.js" */
@@ -167,8 +168,13 @@ export class Session {
    */
   async attachment(hash, options) {
     const raw = await this.bytes(`/v1/attachments/${hash}`, options);
-    if (hex(await sha256(raw)) !== hash) throw new Problem("content.tampered");
+    if (!(await isHashOf(hash, raw))) throw new Problem("content.tampered");
     return raw;
+  }
+
+  /** Returns `prefix` followed by a new ID that only this principal can introduce. */
+  newId(prefix = "") {
+    return owned(prefix + randomId(), this.wallet.principal);
   }
 
   /**

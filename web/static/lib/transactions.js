@@ -3,8 +3,9 @@
 import { encodeAction } from "./actions.js";
 import { fromHex, random } from "./bytes.js";
 import { encode, pack } from "./codec.js";
-import { payload, sha256, sign, signingKey } from "./crypto.js";
+import { payload, sign, signingKey } from "./crypto.js";
 import { isUnreachable } from "./node.js";
+import { attachmentHash } from "./ownership.js";
 import { Problem } from "./problems.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
@@ -46,7 +47,9 @@ export async function encodeBody(sender, nonce, validUntilMs, actions, attachmen
     nonce,
     validUntilMs,
     await Promise.all(actions.map(encodeAction)),
-    await Promise.all(attachments.map(async (raw) => [await sha256(raw), raw.length])),
+    await Promise.all(
+      attachments.map(async (raw) => [fromHex(await attachmentHash(raw, sender)), raw.length]),
+    ),
   ]);
 }
 

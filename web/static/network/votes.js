@@ -1,6 +1,5 @@
 /** Lists proposals and lets administrators propose and vote. */
 
-import { randomId } from "../lib/bytes.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choices, Details, Field, Form, Page, download, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
@@ -210,9 +209,11 @@ function Propose({ session, consortium: { members, validators, suspended }, relo
     return node && !isSuspended ? [...found, { type: "validator.admit", organization }] : found;
   });
   /** @param {{subject: string}} values */
-  const open = ({ subject }) =>
+  const open = async ({ subject }) =>
     session
-      .submit([{ type: "proposal.open", proposal: randomId(), subject: JSON.parse(subject) }])
+      .submit([
+        { type: "proposal.open", proposal: await session.newId(), subject: JSON.parse(subject) },
+      ])
       .then(reload);
   return html`<h2>${t("network.votes.new")}</h2>
     <${Form} submit=${t("network.votes.propose")} action=${open}>

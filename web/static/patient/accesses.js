@@ -139,7 +139,7 @@ function Line({ reads, data, view }) {
     await done(t(`patient.permissions.${isApp ? "app" : "permit"}.ended`));
   }
   async function block() {
-    await patient.session.submit([patient.grant("deny", access.actor)]);
+    await patient.session.submit([await patient.grant("deny", access.actor)]);
     await done(t("patient.permissions.blocked"));
   }
   const isBlocked = data.consents.some(

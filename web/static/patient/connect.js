@@ -1,13 +1,12 @@
 /** Asks a patient or proxy whether an app may read the record (SMART App Launch). */
 
 import { useState } from "preact/hooks";
-import { hex } from "../lib/bytes.js";
 import { encode } from "../lib/codec.js";
-import { sha256 } from "../lib/crypto.js";
 import { GROUPS, grouped } from "../lib/fhir.js";
 import { sealToEach } from "../lib/hpke.js";
 import { hasText, loadPart, t } from "../lib/i18n.js";
 import { chooseNode, invitingNode, ownNode } from "../lib/node.js";
+import { attachmentHash } from "../lib/ownership.js";
 import { Problem } from "../lib/problems.js";
 import { isLocked, keyContext, openCategoryKey, restrictedCategory } from "../lib/records.js";
 import { Button, Choices, Form, Loaded, Page, html, useLoad } from "../lib/ui.js";
@@ -75,7 +74,7 @@ function Body({ data: { path, asked }, view: { patient } }) {
     // The ledger treats an empty list as "all", so require a selection.
     if (isLimited && !categories.length) throw new Problem("app.nothing_chosen");
     const keys = await standingKeys(patient, categories);
-    const grant = patient.grant("permit", asked.app, {
+    const grant = await patient.grant("permit", asked.app, {
       purposes: ["PATRQT"],
       categories,
       valid_until_ms: session.nowMs() + (days ? Number(days) * DAY_MS : VISIT_MS),
@@ -204,7 +203,10 @@ async function standingKeys(patient, categories) {
       try {
         const secret = await openCategoryKey(session, name);
         const raw = encode([await sealToEach(secret, [gateway], keyContext(session, name))]);
-        keys.push({ raw, key: { ...key, sealed: hex(await sha256(raw)) } });
+        keys.push({
+          raw,
+          key: { ...key, sealed: await attachmentHash(raw, session.wallet.principal) },
+        });
       } catch (error) {
         // A lost or erased key must not keep the app from the other entries.
         if (!isLocked(error) && /** @type {Problem} */ (error).status !== 404) throw error;

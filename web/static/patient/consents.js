@@ -101,8 +101,8 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     if (all.has("restricted"))
       scopes.push([await (await entriesModule()).restrictedCategory(patient.id)]);
     if (!terms.purposes.length || !scopes.length) throw new Problem("consent.nothing_chosen");
-    const grants = scopes.map((categories) =>
-      patient.grant("permit", grantee, { ...terms, categories }),
+    const grants = await Promise.all(
+      scopes.map((categories) => patient.grant("permit", grantee, { ...terms, categories })),
     );
     const [grant] = grants;
     const answer = asked

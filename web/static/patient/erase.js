@@ -1,7 +1,6 @@
 /** Explains erasure, sends the request, and shows which members have deleted their copies. */
 
 import { useState } from "preact/hooks";
-import { randomId } from "../lib/bytes.js";
 import { titleOf } from "../lib/fhir.js";
 import { Choice, Choices, Field, Form, Table, href, html } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
@@ -118,7 +117,12 @@ function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
   /** @param {{extent: string, category?: string, record?: string}} values */
   async function request({ category, record }) {
     await patient.session.submit([
-      { type: "erasure.request", erasure: patient.id + randomId(), category, record },
+      {
+        type: "erasure.request",
+        erasure: await patient.session.newId(patient.id),
+        category,
+        record,
+      },
     ]);
     await done(t("patient.erase.done"));
   }

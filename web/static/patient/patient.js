@@ -1,6 +1,5 @@
 /** The patient whose data is shown: the signed-in user or a person they act for. */
 
-import { randomId } from "../lib/bytes.js";
 import { isUnreachable } from "../lib/node.js";
 import { unreachable } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
@@ -123,8 +122,10 @@ export class Patient {
    * Returns the action that grants a consent. Omitted `terms` are unrestricted.
    * @param {"permit" | "deny"} effect @param {string} grantee A member, or a clinician's id.
    */
-  grant(effect, grantee, terms = {}) {
-    const consent = this.id + (this.session.member(grantee)?.owner ?? grantee) + randomId();
+  async grant(effect, grantee, terms = {}) {
+    const consent = await this.session.newId(
+      this.id + (this.session.member(grantee)?.owner ?? grantee),
+    );
     return {
       type: "consent.grant",
       consent,

@@ -187,7 +187,7 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
     const theirs = permissions.filter(
       ({ grantee }) => grantee.clinician && grantee.organization === who,
     );
-    await patient.session.submit([...revocations(theirs), patient.grant("deny", who)]);
+    await patient.session.submit([...revocations(theirs), await patient.grant("deny", who)]);
     close();
     await done(t("patient.permissions.blocked"));
   }

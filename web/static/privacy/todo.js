@@ -1,7 +1,6 @@
 /** Lists the cases that await the user's decision, by deadline. */
 
 import { useId } from "preact/hooks";
-import { randomId } from "../lib/bytes.js";
 import { readCardCode } from "../lib/card.js";
 import {
   NoteField,
@@ -358,7 +357,7 @@ function PlaceHold({ session, succeed, patient: given, category }) {
     const { principal } = await session.get(`/v1/principals/${patient}`);
     await submitWithNote(
       session,
-      { type: "hold.place", hold: patient + randomId(), category },
+      { type: "hold.place", hold: await session.newId(patient), category },
       { noteText, patient, others: [principal.organization] },
     );
     await succeed(t("privacy.holds.placed"));

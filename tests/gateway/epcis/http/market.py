@@ -6,6 +6,7 @@ from typing import Any, ClassVar
 
 from client.writing import organization_recipient
 from ledger import queries
+from ledger.ids import member_owned
 from ledger.schema.goods import EVENT, ITEM, ProductRegister
 from ledger.schema.quality import RecallOpen
 from ledger.state import decoded
@@ -69,7 +70,9 @@ class Market:
 
     async def recall(self, *scope: str) -> str:
         """A recalls lots or products; returns the recall's ID."""
-        action = RecallOpen(random_bytes(16), tuple(sorted(scope)), True, "I", None)
+        action = RecallOpen(
+            member_owned(random_bytes(16), "hospital-a"), tuple(sorted(scope)), True, "I", None
+        )
         await self.harness.submit(self.harness.a.staff["administrator"], action)
         return action.recall.hex()
 

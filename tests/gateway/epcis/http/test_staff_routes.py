@@ -7,13 +7,14 @@ from typing import Any
 import pytest
 
 from gateway.http.recalls import CANDIDATES_MAX
+from ledger.ids import member_owned
 from ledger.schema.quality import RecallOpen
 from testnet.goods import events
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning
 from tests.gateway.http.harness import Reply
 
-RECALL = bytes(16)
+RECALL = member_owned(bytes(16), "hospital-a")
 PATIENT = "CANARY, bed 12"
 
 

@@ -309,7 +309,7 @@ async def test_an_erasure_or_a_suspension_applies_to_a_finished_job(
     await register(harness, "Bea", purposes=("HRESCH",))
     allow(b, "HRESCH")
     files = (await manifest(b))["output"]
-    case = new_case_id(ann, bytes(16))
+    case = new_case_id(ann, bytes(16), ann)
     await harness.submit(harness.wallet(ann), ErasureRequest(case, None, None))
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     found = await download(b, files)
@@ -493,7 +493,7 @@ async def test_1000_patients_are_logged_once_each_in_bounded_memory(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b, text = harness.a, harness.b, "x" * 8_000
-    owners = [harness.hospitals.random(16) for _ in range(1_000)]
+    owners = [a.gateway.chain.builder().new_id() for _ in range(1_000)]
     for start in range(0, 1_000, 20):
         builder = a.gateway.chain.builder()
         for owner in owners[start : start + 20]:

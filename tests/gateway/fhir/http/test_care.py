@@ -1,6 +1,7 @@
 """Ledger entries that are visible through FHIR: a patient's response to a plan, and erasures."""
 
 import json
+from itertools import count, islice
 
 import pytest
 
@@ -30,7 +31,7 @@ async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:
     (opened,) = await gateway.reader.open(requester, [record])
     document = document_reference(gateway.resources, opened)
     assert document is not None
-    case = new_case_id(pseudonym, bytes(16))
+    case = new_case_id(pseudonym, bytes(16), harness.a.staff["clinician"].principal)
     await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, document))
     await harness.submit(wallet, CarePlanRespond(case, 1, "accept", None))
     read = (await harness.a.get(path)).document
@@ -48,7 +49,10 @@ async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:
 async def test_later_label_keeps_the_response_but_other_changes_do_not(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     made = (await harness.a.post("/CarePlan", plan(pseudonym))).document
-    path, case = f"/CarePlan/{made['id']}", new_case_id(pseudonym, bytes(16))
+    path, case = (
+        f"/CarePlan/{made['id']}",
+        new_case_id(pseudonym, bytes(16), harness.a.staff["clinician"].principal),
+    )
     cited = await harness.a.get(f"{harness.a.runner.url}/v1/records/{made['id']}/reference")
     document = bytes.fromhex(cited.document["reference"])
     await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, document))
@@ -78,7 +82,7 @@ async def test_other_proposals_cannot_hide_the_patients_response(
     record = (await harness.a.post("/CarePlan", plan(pseudonym))).document["id"]
     cited = await harness.a.get(f"{url}/v1/records/{record}/reference")
     case, document = (
-        new_case_id(pseudonym, b"\x80" * 16),
+        new_case_id(pseudonym, b"\x80" * 16, harness.a.staff["clinician"].principal),
         bytes.fromhex(cited.document["reference"]),
     )
     await harness.submit(clinician, CarePlanPropose(case, document))
@@ -89,8 +93,9 @@ async def test_other_proposals_cannot_hide_the_patients_response(
     declined = (await harness.a.get(f"/CarePlan/{record}")).document["extension"]
     assert {"url": "answer", "valueCode": "decline"} in declined[0]["extension"]
 
-    for first_byte in (b"\0", b"\xff"):
-        ids = (new_case_id(pseudonym, first_byte + each.to_bytes(15)) for each in range(others))
+    for is_lower in (True, False):
+        drawn = (new_case_id(pseudonym, each.to_bytes(16), clinician.principal) for each in count())
+        ids = list(islice((each for each in drawn if (each < case) == is_lower), others))
         cited_hash = document if same_document else bytes(len(document))
         await harness.submit(clinician, *(CarePlanPropose(each, cited_hash) for each in ids))
     await harness.submit(clinician, CarePlanRevise(case, 2, cited_hash))
@@ -106,7 +111,10 @@ async def test_latest_response_applies_to_a_plan_that_was_proposed_repeatedly(
     record = (await harness.a.post("/CarePlan", plan(pseudonym))).document["id"]
     cited = await harness.a.get(f"{harness.a.runner.url}/v1/records/{record}/reference")
     document = bytes.fromhex(cited.document["reference"])
-    low, high = (new_case_id(pseudonym, each * 16) for each in (b"a", b"z"))
+    low, high = sorted(
+        new_case_id(pseudonym, each * 16, harness.a.staff["clinician"].principal)
+        for each in (b"a", b"z")
+    )
     proposals = (CarePlanPropose(each, document) for each in (low, high))
     await harness.submit(harness.a.staff["clinician"], *proposals)
     for response in (
@@ -136,7 +144,7 @@ async def test_author_cannot_forge_the_patients_response(harness: Harness) -> No
 async def test_erased_records_disappear_from_every_response(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
-    erasure = new_case_id(pseudonym, b"e" * 16)
+    erasure = new_case_id(pseudonym, b"e" * 16, pseudonym)
     await harness.submit(wallet, ErasureRequest(erasure, None, None))
     harness.clock.now_s += 11 * 365 * 86_400
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))

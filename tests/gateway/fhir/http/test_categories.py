@@ -210,7 +210,7 @@ async def test_allergy_is_still_stored_after_the_patient_erased_the_summary(
 ) -> None:
     pseudonym, wallet, liz = await liz_of(harness)
     assert categories(harness, *await write(harness, about("AllergyIntolerance", liz))) == [SUMMARY]
-    erasure = new_case_id(pseudonym, b"e" * 16)
+    erasure = new_case_id(pseudonym, b"e" * 16, pseudonym)
     await harness.submit(wallet, ErasureRequest(erasure, emergency_summary(pseudonym), None))
     harness.clock.now_s += 11 * 365 * 86_400
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
@@ -333,7 +333,10 @@ async def test_legal_hold_postpones_the_erasure_but_not_the_restriction(harness:
     pseudonym, wallet, liz = await liz_of(harness)
     (condition,) = await write(harness, about("Condition", liz))
     (old,) = ciphertexts(harness, condition)
-    hold, officer = new_case_id(pseudonym, b"h" * 16), harness.a.staff["administrator"]
+    hold, officer = (
+        new_case_id(pseudonym, b"h" * 16, harness.a.staff["administrator"].principal),
+        harness.a.staff["administrator"],
+    )
     await harness.submit(officer, HoldPlace(hold, None, None))
     await harness.grant(wallet)
     await patch(harness, condition, meta=label("R"))

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from client.wallets.wallet import recipient
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.records import reading
+from ledger.ids import new_record_id
 from tests.gateway.http.harness import Harness, Reply, observation
 
 LISTS = (
@@ -48,7 +49,8 @@ async def test_lists_the_other_records_with_a_warning(
         monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
         monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 10_000)
         content += b" " * 10_000
-    first = builder.put(content, wrong if fault == "another key" else key, pseudonym + bytes(16))
+    first = min(new_record_id(pseudonym, n.to_bytes(16), key.name.author) for n in range(4_096))
+    builder.put(content, wrong if fault == "another key" else key, first)
     await harness.finish(builder)
     if fault == "corrupted later":
         await harness.a.get(path)

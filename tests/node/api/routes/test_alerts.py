@@ -237,7 +237,8 @@ async def test_goods_alerts_go_to_organizations_but_not_patients(node: Node) -> 
     registered, _ = node.transactions.register(cast.patient, b"content")
     assert (await node.solo.committed_now(registered)).ok
     builder = node.transactions.builder(cast.clinician)
-    builder.add(suspect_report("01/09521141012345/21/false"))
+    reported = builder.new_id()
+    builder.add(replace(suspect_report("01/09521141012345/21/false"), report=reported))
     built = node.transactions.finish(builder)
     assert (await node.solo.committed_now(built)).ok
     async with listening(node, "?after=1") as stream:
@@ -246,7 +247,7 @@ async def test_goods_alerts_go_to_organizations_but_not_patients(node: Node) -> 
     assert alert.document == {
         "kind": "suspect.report",
         "code": "ok",
-        "subject": person("report").hex(),
+        "subject": reported.hex(),
         "things": ["01/09521141012345/21/false"],
         "product_names": {},
         "organization": "hospital-a",

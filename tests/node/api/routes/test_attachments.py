@@ -117,6 +117,6 @@ async def test_erased_attachment_cannot_be_downloaded_or_uploaded(node: Node) ->
 async def test_transaction_can_refer_to_an_uploaded_attachment(node: Node) -> None:
     built, _ = node.transactions.register(node.cast.patient, b"{}")
     assert (await node.submit(built.raw)).code == "transaction.attachment_missing"
-    for each in built.attachments:
-        await upload(node, each)
+    for each, digest in zip(built.attachments, built.hashes, strict=True):
+        await upload(node, each, digest.hex())
     assert (await node.submit(built.raw)).status == 202

@@ -13,6 +13,7 @@ from chain.block import Header
 from chain.certificate import Certificate, check_certificate
 from chain.document import from_document
 from chain.keys import Domain, SigningKey, verify
+from chain.ownership import is_hash_of
 from chain.state_proof import StateProof, verify_state_proof
 from client.models.node import EvidenceList
 from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
@@ -153,7 +154,7 @@ async def test_lists_an_owners_category_keys(node: Node) -> None:
     assert one == found
     seals = from_document(CategoryEntry, one["entry"]).seals.hex()
     sealed = await node.get(f"/v1/attachments/{seals}", node.cast.patient)
-    assert (sealed.status, digest_of(sealed.body)) == (200, seals)
+    assert (sealed.status, is_hash_of(bytes.fromhex(seals), sealed.body)) == (200, True)
 
 
 async def test_returns_members_and_principals(node: Node) -> None:

@@ -9,6 +9,7 @@ from chain.document import from_document, to_document
 from chain.transaction import Approval
 from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
 from client.wallets.wallet import Wallet, card
+from ledger.ids import new_case_id
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from node.api.server.calls import Cosignings
 from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
@@ -25,6 +26,7 @@ async def invite(node: Node, sender: Wallet, purpose: Any = "patient.activate") 
 @pytest.fixture
 async def opened(node: Node) -> Cosigning:
     builder = node.transactions.builder(node.cast.service)
+    node.cast.patient = replace(node.cast.patient, principal=builder.new_id())
     builder.register_without_keys(node.cast.patient.principal, node.transactions.author())
     await committed(node, builder)
     return from_document(Cosigning, (await invite(node, node.cast.clinician)).document)
@@ -41,7 +43,12 @@ def draft_for(wallet: Wallet, actor: Wallet, kind: Any = PatientActivate) -> Dra
     return Draft(
         b"n" * 16,
         0,
-        kind(keys.id + bytes(16), actor.principal, keys.signing_key, keys.encryption_key),
+        kind(
+            new_case_id(keys.id, bytes(16), actor.principal),
+            actor.principal,
+            keys.signing_key,
+            keys.encryption_key,
+        ),
     )
 
 

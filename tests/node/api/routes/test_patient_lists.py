@@ -2,13 +2,13 @@
 
 import re
 from contextlib import AsyncExitStack
-from hashlib import sha256
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
 from chain.document import from_document
+from chain.ownership import is_hash_of
 from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilder
 from client.crypto.content import HEADER_BYTES
 from client.models.patients import RecordPreview
@@ -88,7 +88,7 @@ async def test_small_contents_are_inline_until_erased(node: Node) -> None:
     whole, named = inline[small].attachment, inline[small].entry.content
     assert whole is not None
     assert named is not None
-    assert sha256(whole).digest() == named.ciphertext
+    assert is_hash_of(named.ciphertext, whole)
     assert b"Condition" not in whole
     assert (headers[small].header, headers[small].attachment) == (whole[:HEADER_BYTES], None)
     assert inline[large] == headers[large] != plain[large]

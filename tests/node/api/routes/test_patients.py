@@ -101,7 +101,8 @@ async def test_care_plans_with_their_versions_and_goal_reports(node: Node) -> No
         await committed(node, builder)
     builder = patients(node)
     builder.add(CarePlanRespond(plan, 3, "accept", None))
-    builder.add(GoalReport(plan, b"r" * 16, b"g" * 32))
+    reported = builder.new_id()
+    builder.add(GoalReport(plan, reported, b"g" * 32))
     await committed(node, builder)
 
     (listed,) = await pages(node, f"/v1/patients/{owner}/careplans")
@@ -111,7 +112,7 @@ async def test_care_plans_with_their_versions_and_goal_reports(node: Node) -> No
     assert [each["version"] for each in versions] == [1, 2, 3]
     assert versions[-1] == listed["plan"]
     (report,) = await pages(node, f"/v1/careplans/{plan.hex()}/goals")
-    assert (report["id"], report["report"]["plan_version"]) == ((b"r" * 16).hex(), 3)
+    assert (report["id"], report["report"]["plan_version"]) == (reported.hex(), 3)
 
     other, _ = node.transactions.register(node.cast.other_patient)
     assert (await node.solo.committed_now(other)).ok

@@ -10,6 +10,7 @@ from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import SUBMISSION, Submission
 from ledger.actions import Action
+from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
 from ledger.schema.consent import AccessDispute
 from node.api.routes.privacy import ROUTES as PRIVACY_ROUTES
@@ -123,7 +124,9 @@ async def test_another_organizations_tasks_are_denied(node: Node) -> None:
 
 async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
     _, record = await with_a_record(node)
-    first, second, hold = (node.cast.patient.principal + bytes([n]) * 16 for n in (2, 1, 3))
+    own = node.cast.patient.principal
+    second, first = sorted(new_case_id(own, bytes([n]) * 16, own) for n in (1, 2))
+    hold = new_case_id(own, bytes(16), node.cast.auditor.principal)
 
     async def after(sender: Wallet, action: Action) -> list[tuple[bytes, bool]]:
         builder = node.transactions.builder(sender)

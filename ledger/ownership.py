@@ -1,0 +1,108 @@
+"""Checks that the attachments and new ids in a transaction belong to its sender (ADR 0060).
+
+Like a signature, this is checked when a node admits a transaction or validates a proposed block.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from chain.codec import Record
+from chain.errors import InvalidMessage
+from chain.ownership import owned
+from ledger.actions import Action
+from ledger.ids import DEVICES, RECORD_TAG_BYTES, member_owned, organization_owner
+from ledger.prepare import Prepared
+from ledger.schema import care, consent, identity, identity_change, person, quality, recovery
+from ledger.schema.consortium import OrganizationAdmit, ProposalOpen
+from ledger.schema.record import RecordPut
+from ledger.state import EntryReader
+
+NEW_IDS: Final[Mapping[type[Record], str]] = {
+    RecordPut: "record",
+    ProposalOpen: "proposal",
+    identity.PatientRegister: "patient",
+    identity.PrincipalEnroll: "principal",
+    identity.KeyLease: "principal",
+    identity_change.PatientJoin: "change",
+    person.PatientMerge: "change",
+    person.PatientSeparate: "change",
+    recovery.PatientActivate: "change",
+    recovery.RecoveryOpen: "change",
+    consent.ProxyAppoint: "proxy",
+    consent.ConsentGrant: "consent",
+    consent.AccessLog: "access",
+    consent.AccessRequest: "request",
+    care.EmergencyOpen: "emergency",
+    care.CarePlanPropose: "plan",
+    care.GoalReport: "report",
+    care.ErasureRequest: "erasure",
+    care.HoldPlace: "hold",
+    quality.RecallOpen: "recall",
+    quality.SuspectReport: "report",
+    quality.VerificationRequest: "verification",
+}
+"""The field in which an action introduces an id. The ids of categories and events are not listed,
+because their state keys include the author."""
+
+
+def check_ownership(state: EntryReader, prepared: Prepared) -> None:
+    """Raises `InvalidMessage` if a transaction has an attachment or introduces an id that does not
+    belong to its sender, who must exist in `state`."""
+    for field in _foreign_fields(state, prepared):
+        raise InvalidMessage(
+            "transaction.not_owner", field, "the id or hash does not have the sender's owner tag"
+        )
+
+
+def _foreign_fields(state: EntryReader, prepared: Prepared) -> Iterator[str]:
+    sender = prepared.transaction.sender
+    entry = identity.PRINCIPAL.get(state, sender)
+    assert entry is not None, "admissible"
+    is_staff = entry.kind in identity.STAFF_KINDS
+    author = organization_owner(entry.organization) if is_staff else sender
+
+    def is_own(name: bytes) -> bool:
+        return name == owned(name, sender) or name == owned(name, author)
+
+    for index, attachment in enumerate(prepared.transaction.attachments):
+        if not is_own(attachment.hash):
+            yield f"attachments[{index}].hash"
+    for index, action in enumerate(prepared.actions):
+        if isinstance(action, RecordPut):
+            if action.record != owned(action.record, author, RECORD_TAG_BYTES):
+                yield f"actions[{index}].record"
+        elif (field := NEW_IDS.get(type(action))) is not None:
+            name = getattr(action, field)
+            if not (is_own(name) or _is_cosigned(prepared, name) or _is_not_chosen(state, action)):
+                yield f"actions[{index}].{field}"
+            yield from _foreign_on_card(action, index)
+
+
+def _is_cosigned(prepared: Prepared, principal: bytes) -> bool:
+    """Returns whether a new patient or proxy has co-signed with the key that owns their id."""
+    return any(
+        each.principal == principal == owned(principal, each.public_key)
+        for each in prepared.signed.approvals
+    )
+
+
+def _is_not_chosen(state: EntryReader, action: Action) -> bool:
+    """Returns whether the id in `action` exists already, or comes from a device's asset number."""
+    match action:
+        case quality.RecallOpen():
+            return quality.RECALL.get(state, action.recall) is not None
+        case consent.ProxyAppoint():
+            return action.keys is None
+        case identity.PrincipalEnroll(kind="device"):
+            return action.principal == owned(action.principal, DEVICES)
+        case _:
+            return False
+
+
+def _foreign_on_card(action: Action, index: int) -> Iterator[str]:
+    """A proposal to admit a member reserves the ids on its card, so that member must own them."""
+    if isinstance(action, ProposalOpen) and isinstance(action.subject, OrganizationAdmit):
+        member = action.subject.card.member
+        for position, each in enumerate(member.principals):
+            if each.id != member_owned(each.id, member.id):
+                yield f"actions[{index}].subject.card.principals[{position}].id"
