@@ -20,6 +20,7 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.keys import Domain, check_suite, payload, verify
 from chain.merkle import EMPTY_ROOT
 from chain.transaction import Approval
@@ -138,12 +139,29 @@ class Checkpoint(Record, frozen=True):
         if any(each < header.height and each not in shown for each in self._change_heights()):
             raise self._contradicted(header)
 
-    def has_replaced(self, height: int) -> bool | None:
-        """Returns whether the validators of block `height` were replaced by another set between
-        that block and this checkpoint. Returns None if `height` is after the checkpoint."""
-        if height > self.header.height:
-            return None
-        return any(each >= height for each in self._change_heights())
+    def confirms(self, header: Header, history: HistoryProof | None = None) -> bool:
+        """Returns whether hashes alone show that `header` is this checkpoint's block or precedes
+        it. Such a block is genuine, whoever has its validators' keys now.
+
+        `history` links the earlier of the two blocks to the later one. Raises `InvalidMessage` if
+        that proof is invalid (`history.*`) or shows another block (`checkpoint.contradicted`).
+        """
+        if history is None:
+            # The lineage confirms no block, because only signatures tie it to the checkpoint.
+            return header.hash in (self.header.hash, self.header.parent_hash)
+        earlier, later = sorted((header, self.header), key=lambda each: each.height)
+        if history.proven_hash(earlier.height, later) != earlier.hash:
+            raise self._contradicted(header)
+        return header.height < self.header.height
+
+    def complete(self, header: Header, lineage: Sequence[LineageStep]) -> Sequence[LineageStep]:
+        """Returns the `lineage` of `header`, preceded by any of this checkpoint's validator set
+        changes that lead up to it."""
+        first = lineage[0].header if lineage else header
+        earlier = [step for step in self.lineage if step.header.height < first.height]
+        if earlier and earlier[-1].header.next_validators_hash == first.validators_hash:
+            return (*earlier, *lineage)
+        return lineage
 
     def _known(self, index: int) -> Header:
         return self.lineage[index].header if index < len(self.lineage) else self.header
@@ -171,7 +189,7 @@ def _can_precede(earlier: Header, later: Header) -> bool:
     """Returns whether the block `earlier` can come before the block `later` on the same chain."""
     if later.height == earlier.height + 1 and later.parent_hash != earlier.hash:
         return False
-    return earlier.height < later.height and earlier.timestamp_ms < later.timestamp_ms
+    return earlier.height < later.height
 
 
 def check_certified(
@@ -183,9 +201,11 @@ def check_certified(
 ) -> ValidatorSet:
     """Verifies that a quorum signed `header`, and returns the validator set of its height.
 
-    `lineage` lists the validator set changes since genesis. Raises `InvalidMessage` (`lineage.*`,
-    `certificate.*`, `checkpoint.*`) if verification fails.
+    `lineage` lists the validator set changes since genesis, or at least those since `checkpoint`.
+    Raises `InvalidMessage` (`lineage.*`, `certificate.*`, `checkpoint.*`) if verification fails.
     """
+    if checkpoint is not None:
+        lineage = checkpoint.complete(header, lineage)
     validators = _check_lineage(header, certificate, lineage, genesis, recovered(checkpoint))
     if checkpoint is not None:
         checkpoint.check_history(header, lineage)

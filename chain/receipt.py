@@ -13,6 +13,7 @@ from chain.certificate import Certificate
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint, Lineage, check_certified
 from chain.merkle import verify_path
 from chain.transaction import SIGNED, TRANSACTION_BYTES_MAX
@@ -41,8 +42,8 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_M
 class Verified(Record, frozen=True):
     """The facts that a valid receipt proves.
 
-    `signatures` and `validators` are counts. `replaced` says whether the validator set changed
-    between the block and the verifier's checkpoint. It is None if no checkpoint reaches the block.
+    `signatures` and `validators` are counts. `confirmed` says whether hashes link the block to the
+    verifier's checkpoint. If not, the facts hold only if the validators' keys were never misused.
     """
 
     transaction_id: Hash
@@ -53,22 +54,24 @@ class Verified(Record, frozen=True):
     signatures: Unsigned
     validators: Unsigned
     signers: tuple[MemberId, ...]
-    replaced: bool | None
+    confirmed: bool
 
 
 def verify_receipt(
     receipt: Receipt,
     genesis: Genesis,
-    trusted: tuple[int, bytes] | None = None,
     *,
     checkpoint: Checkpoint | None = None,
+    history: HistoryProof | None = None,
 ) -> Verified:
     """Verifies every hash and signature in `receipt` against `genesis`.
 
-    `trusted` is a (height, block hash) pair known from another source. A receipt that contradicts
-    it or `checkpoint` is rejected. Raises `InvalidMessage` (`receipt.*`, `lineage.*`,
-    `certificate.*`, `checkpoint.*`) if verification fails.
+    A receipt that contradicts `checkpoint` is rejected. `history` proves that the checkpoint's
+    chain has the receipt's block. Raises `InvalidMessage` (`receipt.*`, `lineage.*`,
+    `certificate.*`, `checkpoint.*`, `history.*`) if verification fails.
     """
+    if history is not None and checkpoint is None:
+        raise InvalidMessage("history.no_checkpoint", "", "a history proof needs its checkpoint")
     signed = SIGNED.decode(receipt.transaction)
     header = receipt.header
     validators = check_certified(header, receipt.certificate, receipt.lineage, genesis, checkpoint)
@@ -82,7 +85,6 @@ def verify_receipt(
     outcome = RESULT.encode(receipt.result)
     if not verify_path(outcome, sides, receipt.result_path, header.result_root):
         raise InvalidMessage("receipt.wrong_path", "result_path")
-    _check_trusted(receipt, trusted)
     return Verified(
         signed.id,
         header.height,
@@ -92,23 +94,5 @@ def verify_receipt(
         len(receipt.certificate.seals),
         validators.n,
         receipt.certificate.signers,
-        None if checkpoint is None else checkpoint.has_replaced(header.height),
+        checkpoint is not None and checkpoint.confirms(header, history),
     )
-
-
-def _check_trusted(receipt: Receipt, trusted: tuple[int, bytes] | None) -> None:
-    if trusted is None:
-        return
-    shown = {step.header.height: step.header.hash for step in receipt.lineage}
-    shown[receipt.header.height] = receipt.header.hash
-    height, block_hash = trusted
-    if height not in shown:
-        raise InvalidMessage(
-            "receipt.trusted_not_shown",
-            "trusted",
-            "the trusted block is not in the receipt; pass a trusted hash for the receipt's height",
-        )
-    if shown[height] != block_hash:
-        raise InvalidMessage(
-            "receipt.other_history", "trusted", "the receipt contradicts the trusted block"
-        )

@@ -12,14 +12,15 @@ from typing import Any, Final, TypeVar
 import click
 
 from chain.errors import InvalidMessage
+from chain.history import HistoryProof
 from chain.text import fingerprint
 from chain.transport import check_address as check_node_address
 from cli.output import print_progress
-from client.verifier import parse_trusted
+from client.genesis_file import load_history
 from client.wire import from_hex
 from node.operator.config import split_address
-from node.operator.directory import Directory, read_genesis, read_members
-from node.operator.errors import InvalidArgument
+from node.operator.directory import Directory, describe_invalid, read_genesis, read_members
+from node.operator.errors import InvalidArgument, VerificationFailed
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 R = TypeVar("R")
@@ -65,12 +66,12 @@ def require(
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     """Adds to `command` a FILE argument for a proof, and the options for verifying it offline. The
-    command receives the loaded genesis file and checkpoint as `genesis` and `checkpoint`."""
+    command receives the loaded files as `genesis`, `checkpoint` and `history`."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
     @directory_instead("--genesis")
-    @trusted_option
+    @click.option("--history", type=EXISTING_FILE, help="A file from `medlock chain history`.")
     @click.option(
         "--checkpoint",
         type=EXISTING_FILE,
@@ -78,7 +79,12 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     )
     @functools.wraps(command)
     def wrapped(
-        *, genesis: Path | None, directory: Path | None, checkpoint: Path | None, **given: Any
+        *,
+        genesis: Path | None,
+        directory: Path | None,
+        checkpoint: Path | None,
+        history: Path | None,
+        **given: Any,
     ) -> R:
         network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
         members = None if checkpoint is None else read_members(checkpoint, network)
@@ -91,9 +97,22 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
                 f"{each.header.hash.hex()}, which needs only half of the validators. Confirm it "
                 "with the other members."
             )
-        return command(genesis=network, checkpoint=known, **given)
+        if history is not None and known is None:
+            fix = "pass the --checkpoint for which the history proof was made"
+            raise InvalidArgument("--history needs a checkpoint", fix=fix)
+        proof = None if history is None else _read_history(history)
+        return command(genesis=network, checkpoint=known, history=proof, **given)
 
     return wrapped
+
+
+def _read_history(path: Path) -> HistoryProof:
+    try:
+        return load_history(path)
+    except InvalidMessage as error:
+        cause = f"{path} is not a history proof: {describe_invalid(error)}"
+        fix = "get the proof again with medlock chain history"
+        raise VerificationFailed(cause, fix=fix, origin=error) from None
 
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
@@ -186,15 +205,3 @@ def gs1_prefix(text: str) -> str:
     if not re.fullmatch("[0-9]{4,12}", text):
         raise click.BadParameter("expected 4 to 12 digits")
     return text
-
-
-def _trusted_block(text: str) -> tuple[int, bytes] | None:
-    try:
-        return parse_trusted(text) if text else None
-    except InvalidMessage as error:
-        raise click.BadParameter(error.cause) from None
-
-
-trusted_option = click.option(
-    "--trusted", type=_trusted_block, metavar="HEIGHT:HASH", help="A block known to be valid."
-)

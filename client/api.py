@@ -49,7 +49,7 @@ from client.transport import (
     Transport,
     unusable,
 )
-from client.verifier import NotVerified, verify_state
+from client.verifier import NotVerified, verify_history, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
 from ledger.schema.identity import PARAMETERS, VALIDATOR_SET, OrganizationEntry, PrincipalEntry
@@ -206,9 +206,12 @@ class Client:
             raise ApiError(result.code, cause, field=result.field, status=Kind.REJECTED.status)
         return outcome.receipt or await self.receipt(built.id)
 
-    async def receipt(self, transaction_id: bytes) -> bytes:
-        """Returns the encoded receipt of a committed transaction, without verifying it."""
-        return (await self.get(endpoints.RECEIPT, transaction_id)).receipt
+    async def receipt(self, transaction_id: bytes, checkpoint: Checkpoint | None = None) -> bytes:
+        """Returns the encoded receipt of a committed transaction, without verifying it. With a
+        `checkpoint`, the receipt omits the validator set changes that the checkpoint has, so it can
+        be verified only with that checkpoint or a later one."""
+        since = None if checkpoint is None else checkpoint.header.height
+        return (await self.get(endpoints.RECEIPT, transaction_id, since=since)).receipt
 
     async def transaction(self, transaction_id: bytes) -> Submitted:
         """Returns the status of a transaction: `committed`, `pending` or `unknown`."""
@@ -243,6 +246,9 @@ class Client:
             genesis=genesis,
             checkpoint=checkpoint,
         )
+        if checkpoint is not None and checkpoint.header.height < (at := found.header.height):
+            history = await self.get(endpoints.HISTORY, checkpoint.header.height, at=at)
+            verify_history(history, found.header, checkpoint)
         return ProvenValue(key, found.value, found.header, found.certificate, found.lineage)
 
     async def member_list(self, genesis: Genesis, known: Checkpoint | None = None) -> MemberList:

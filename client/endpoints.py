@@ -8,6 +8,7 @@ an access rule in `node.api.routes`, the OpenAPI document is generated from thos
 from typing import Any, Final, Generic, TypeVar
 
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.types import PrincipalId
 from client.models import blocks, consortium, node, patients, stock, supply
 from client.models.paging import GoodsPage, Page, listed
@@ -47,6 +48,7 @@ TRANSACTION: Final = Endpoint("/v1/transactions/{id}", blocks.TransactionStatus)
 RECEIPT: Final = Endpoint("/v1/receipts/{id}", blocks.TransactionReceipt, has_proof=True)
 BLOCKS: Final = Listing("/v1/blocks", blocks.BlockSummary)
 BLOCK: Final = Endpoint("/v1/blocks/{block}", blocks.BlockDetails)
+HISTORY: Final = Endpoint("/v1/history/{height}", HistoryProof)
 CHAIN_PATH: Final = "/v1/chain"
 GENESIS: Final = Endpoint("/v1/genesis", Genesis)
 STATE: Final = Endpoint("/v1/state/{key}", blocks.StateEntry, has_proof=True)

@@ -1,4 +1,4 @@
-"""Reads and writes a consortium's JSON files: genesis, member cards and member lists."""
+"""Reads and writes a consortium's JSON files: genesis, member cards, member lists and proofs."""
 
 import json
 from pathlib import Path
@@ -11,11 +11,13 @@ from chain.codec import Record
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS_BYTES_MAX, Genesis, check_genesis
+from chain.history import HistoryProof
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint
 from client.files import read_bounded, write_atomically
 from ledger.schema.identity import OrganizationEntry
 
 _PUBLIC_MODE: Final = 0o644
+_HISTORY_BYTES_MAX: Final = 1 << 14
 _CARD_BYTES_MAX: Final = 1 << 18
 
 T = TypeVar("T")
@@ -66,6 +68,11 @@ def load_members(path: Path, genesis: Genesis) -> MemberList:
 def load_draft(path: Path) -> MemberList:
     """Reads a list of the members, or a partly signed recovery statement, without verifying it."""
     return _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
+
+
+def load_history(path: Path) -> HistoryProof:
+    """Reads a history proof without verifying it. Raises `InvalidMessage` or `OSError`."""
+    return _load(path, HistoryProof, _HISTORY_BYTES_MAX)
 
 
 def write_document(path: Path, document: Any) -> None:

@@ -8,17 +8,29 @@ from chain.block import Header
 from chain.certificate import NEEDS_STATEMENT, Certificate
 from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.lineage import Checkpoint, LineageStep, check_certified
 from chain.receipt import RECEIPT, Verified
 from chain.receipt import verify_receipt as verify_decoded
 from chain.state_proof import StateProof, verify_state_proof
 from chain.transaction import BODY, SIGNED, Transaction
 from client.errors import ClientError
-from client.wire import from_hex
 from ledger.actions import ACTION, Action
 
 T = TypeVar("T")
+_GET_HISTORY: Final = (
+    "get the proof for this block and checkpoint with medlock chain history; if that fails too, "
+    "confirm the checkpoint with another member"
+)
 _FIXES: Final = {
+    "history.no_checkpoint": "pass the checkpoint for which the history proof was made",
+    "history.other_block": _GET_HISTORY,
+    "history.other_checkpoint": _GET_HISTORY,
+    "history.wrong_path": _GET_HISTORY,
+    "lineage.other_validators": (
+        "check that the genesis file is this network's; if the lineage starts at a checkpoint, "
+        "pass that checkpoint or a later one"
+    ),
     "checkpoint.contradicted": (
         "do not trust this proof, because former validators may have forged it; confirm the "
         "checkpoint with another member, and tell the network's operators"
@@ -38,20 +50,22 @@ class NotVerified(ClientError):  # noqa: N818 - says what is the matter
 def verify_receipt(
     raw: bytes,
     genesis: Genesis,
-    trusted: tuple[int, bytes] | None = None,
     *,
     checkpoint: Checkpoint | None = None,
+    history: HistoryProof | None = None,
 ) -> Verified:
     """Verifies a receipt and returns the facts that it proves. Raises `NotVerified` if invalid.
 
-    If given, `trusted` is a (height, block hash) pair from another source that the receipt must
-    agree with. Without a `checkpoint`, former validators can use their old keys to forge a receipt
-    for any height. Every byte of `raw` is checked: the encoding must be canonical, and every hash
-    and signature is verified.
+    Without a `checkpoint`, former validators can use their old keys to forge a receipt for any
+    height. With one, they can do so only for their own term, and a `history` proof for the
+    receipt's block rules that out too. Every byte of `raw` is checked: the encoding must be
+    canonical, and every hash and signature is verified.
     """
     return _checked(
         "receipt",
-        lambda: verify_decoded(RECEIPT.decode(raw), genesis, trusted, checkpoint=checkpoint),
+        lambda: verify_decoded(
+            RECEIPT.decode(raw), genesis, checkpoint=checkpoint, history=history
+        ),
     )
 
 
@@ -87,6 +101,11 @@ def verify_state(  # noqa: PLR0913 - the parts of a proof are passed by keyword
     _checked("state proof", check)
 
 
+def verify_history(history: HistoryProof, header: Header, checkpoint: Checkpoint) -> None:
+    """Raises `NotVerified` unless `history` shows `header` and `checkpoint` on the same chain."""
+    _checked("history proof", lambda: checkpoint.confirms(header, history))
+
+
 def _checked(what: str, check: Callable[[], T]) -> T:
     try:
         return check()
@@ -100,31 +119,39 @@ def _checked(what: str, check: Callable[[], T]) -> T:
         ) from None
 
 
-def statement(verified: Verified) -> str:
+def statement(verified: Verified, checkpoint: Checkpoint | None = None) -> str:
     """Returns the summary of a verified receipt that `medlock receipt verify` prints."""
     result = "ok" if verified.result.ok else f"rejected {verified.result.code}"
+    assumed = assumption(verified.height, checkpoint, confirmed=verified.confirmed)
     return (
         f"VALID height {verified.height}, "
         f"{verified.signatures} of {verified.validators} signatures, result {result}\n"
-        f"{describe_signers(verified.signers, replaced=verified.replaced)}"
+        f"{describe_signers(verified.signers, assumed)}"
     )
 
 
-def describe_signers(signers: Sequence[str], *, replaced: bool | None) -> str:
-    """Returns text that names a block's signers and says whether the validator set has changed
-    since (`replaced`, which is None if that is unknown)."""
-    known = {
-        None: (
-            "Without a --checkpoint at or after this height, Medlock cannot know whether these "
-            "validators were replaced."
-        ),
-        False: "The checkpoint shows that these validators had not been replaced.",
-        True: (
-            "These were the validators at this height, but the set has changed since. To rule out "
-            "later use of their old keys, get this block's hash from a member and pass --trusted."
-        ),
-    }
-    return f"Signed by {', '.join(signers)}.\n{known[replaced]}"
+def assumption(height: int, checkpoint: Checkpoint | None, *, confirmed: bool) -> str | None:
+    """Returns what a verifier had to assume about block `height`, and how to avoid that. Returns
+    None if `checkpoint` has `confirmed` the block."""
+    if confirmed:
+        return None
+    if checkpoint is None or checkpoint.header.height < height:
+        return (
+            "This result assumes that no quorum of current or former validators has misused its "
+            "keys. Without a --checkpoint at or after this height, Medlock cannot know whether "
+            "these validators were replaced."
+        )
+    return (
+        "This result assumes that the keys of this height's validators have not signed a second "
+        f"block for it since. To rule that out, run medlock chain history {height} with this "
+        "checkpoint, and pass the file as --history."
+    )
+
+
+def describe_signers(signers: Sequence[str], assumed: str | None) -> str:
+    """Returns text that names a block's signers and says what the verifier has `assumed`."""
+    basis = assumed or "The checkpoint confirms this block, whoever has these validators' keys now."
+    return f"Signed by {', '.join(signers)}.\n{basis}"
 
 
 def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
@@ -132,12 +159,3 @@ def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
     signed = SIGNED.decode(RECEIPT.decode(raw).transaction)
     transaction = BODY.decode(signed.body)
     return transaction, tuple(ACTION.decode(each) for each in transaction.actions)
-
-
-def parse_trusted(text: str) -> tuple[int, bytes]:
-    """Parses the `--trusted HEIGHT:HASH` option, which names a block that the user knows to be on
-    the chain. Raises `InvalidMessage` if it is malformed."""
-    height, colon, block_hash = text.partition(":")
-    if not colon or not (height.isascii() and height.isdigit()) or len(height) > 18:
-        raise InvalidMessage("trusted.malformed", "trusted", "expected HEIGHT:HASH")
-    return int(height), from_hex(block_hash, 32, "trusted")

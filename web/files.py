@@ -13,6 +13,7 @@ import msgspec
 
 from chain.document import schema
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.lineage import Checkpoint
 from ledger.actions import Action
 from web.libraries import STATIC, VENDOR, import_map
@@ -49,8 +50,8 @@ def files() -> Mapping[str, File]:
     """Returns the web app's files by their path below `/app/`. The result is empty if its
     JavaScript libraries are not installed.
 
-    Four files are generated: the schemas that the web app uses to encode ledger actions, genesis
-    files and checkpoints, and `files.json`, which lists the digests of all other files.
+    Five files are generated: the schemas that the web app uses to encode ledger actions, genesis
+    files, checkpoints and history proofs, and `files.json`, which lists all other files' digests.
     """
     if not (STATIC / VENDOR).is_dir():
         return {}
@@ -62,6 +63,7 @@ def files() -> Mapping[str, File]:
     contents["actions.json"] = msgspec.json.encode(schema(Action))
     contents["genesis-schema.json"] = msgspec.json.encode(schema(Genesis))
     contents["checkpoint-schema.json"] = msgspec.json.encode(schema(Checkpoint))
+    contents["history-schema.json"] = msgspec.json.encode(schema(HistoryProof))
     return {name: File(name, content) for name, content in _with_digests(contents).items()}
 
 

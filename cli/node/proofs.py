@@ -11,9 +11,11 @@ from typing import BinaryIO
 import click
 
 from chain.document import to_document
+from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint
-from cli.arguments import EXISTING_FILE, hex_id, output_option, proof_file, trusted_option
+from cli.arguments import EXISTING_FILE, hex_id, output_option, proof_file
 from cli.connection import ConnectionOptions, Endpoint, base_url, connection_options, resolve
 from cli.output import Bar, json_option, print_document
 from client import endpoints
@@ -21,11 +23,11 @@ from client.api import Client
 from client.errors import ApiError
 from client.files import read_bounded, write_atomically
 from client.genesis_file import MemberList, write_document
-from client.verifier import describe_signers, statement, verify_receipt
+from client.verifier import assumption, describe_signers, statement, verify_receipt
 from node.blocks.chain_file import READ_BYTES, ChainReader
 from node.maintenance.chain_import import ChainImport
 from node.maintenance.chain_verification import CHECKED, verify_chain
-from node.operator.directory import Directory
+from node.operator.directory import Directory, read_members
 from node.operator.errors import DownloadInterrupted, InvalidArgument, VerificationFailed
 from storage.unfinished import PARTS
 
@@ -63,12 +65,9 @@ def export(options: ConnectionOptions, output: Path) -> None:
 
 @chain.command("import")
 @click.argument("file", type=EXISTING_FILE, required=False)
-@trusted_option
 @connection_options
 @json_option
-def import_chain(
-    options: ConnectionOptions, file: Path | None, trusted: tuple[int, bytes] | None
-) -> None:
+def import_chain(options: ConnectionOptions, file: Path | None) -> None:
     """Give the stopped node in --dir the chain from FILE or from the node at --api.
 
     The command verifies every block's certificate and the state, but executes no transactions. It
@@ -81,7 +80,7 @@ def import_chain(
     directory = Directory(options.directory)
     config = directory.load_config({}, os.environ).config
     with directory.lock(base_url(config)), ExitStack() as stack:
-        job = stack.enter_context(closing(ChainImport(directory, config, trusted)))
+        job = stack.enter_context(closing(ChainImport(directory, config)))
         if file is None:
             first = job.tip.height + 1
             chunks: Iterator[bytes] = stack.enter_context(
@@ -138,34 +137,76 @@ def save_checkpoint(options: ConnectionOptions, output: Path) -> None:
     print_document(document, f"checkpoint {height}:{block_hash} in {output}")
 
 
+@chain.command("history")
+@click.argument("height", type=click.IntRange(min=0))
+@click.option(
+    "--checkpoint", type=EXISTING_FILE, required=True, help="The checkpoint to link the block to."
+)
+@output_option
+@connection_options
+@json_option
+def save_history(options: ConnectionOptions, height: int, checkpoint: Path, output: Path) -> None:
+    """Save the proof that links the block at HEIGHT to a later checkpoint.
+
+    Pass the file as --history to verify a receipt for that block, or an export that ends with it.
+    Any node can supply the proof, and you need not trust that node.
+    """
+
+    async def fetch(api: Client) -> HistoryProof:
+        later = (await _read_checkpoint(api, checkpoint)).header
+        if height >= later.height:
+            raise InvalidArgument(
+                f"block {height} does not precede the checkpoint at height {later.height}",
+                fix="take a later checkpoint; a checkpoint's own block needs no history proof",
+            )
+        proof = await api.get(endpoints.HISTORY, height, at=later.height)
+        try:
+            proof.proven_hash(height, later)
+        except InvalidMessage as error:
+            fix = "ask another node, and confirm the checkpoint with another member"
+            raise VerificationFailed(error.cause, fix=fix, origin=error) from None
+        return proof
+
+    found = resolve(options).call(fetch)
+    write_document(output, to_document(found))
+    document = {"file": str(output), "height": height, "block_hash": found.block_hash.hex()}
+    print_document(document, f"history proof from block {height} to block {found.at} in {output}")
+
+
+async def _read_checkpoint(api: Client, path: Path) -> Checkpoint:
+    return read_members(path, await api.get(endpoints.GENESIS)).checkpoint
+
+
 @chain.command()
 @proof_file
 @json_option
 def verify(
-    file: Path, genesis: Genesis, trusted: tuple[int, bytes] | None, checkpoint: Checkpoint | None
+    file: Path, genesis: Genesis, checkpoint: Checkpoint | None, history: HistoryProof | None
 ) -> None:
     """Verify a file from `medlock chain export` offline against the genesis file.
 
     Exits with code 7 if the export is invalid.
     """
     with file.open("rb") as stream, Bar("Verifying", file.stat().st_size) as bar:
-        found = verify_chain(stream, genesis, bar.to, trusted, checkpoint=checkpoint)
+        found = verify_chain(stream, genesis, bar.to, checkpoint=checkpoint, history=history)
+    assumed = assumption(found.header.height, checkpoint, confirmed=found.confirmed)
     document = {
         "valid": True,
-        "height": found.height,
-        "block_hash": found.block_hash.hex(),
-        "state_root": found.state_root.hex(),
+        "height": found.header.height,
+        "block_hash": found.header.hash.hex(),
+        "state_root": found.header.state_root.hex(),
         "transactions": found.transactions,
         "rejected": found.rejected,
         "signers": list(found.signers),
-        "replaced": found.replaced,
+        "confirmed": found.confirmed,
+        "assumption": assumed,
         "checked": list(CHECKED),
     }
     checked = "\n".join(f"  checked {each}" for each in CHECKED)
     text = (
-        f"VALID height {found.height}, {found.transactions} transactions"
+        f"VALID height {found.header.height}, {found.transactions} transactions"
         f" ({found.rejected} rejected)\n{checked}\n"
-        f"{describe_signers(found.signers, replaced=found.replaced)}"
+        f"{describe_signers(found.signers, assumed)}"
     )
     print_document(document, text)
 
@@ -204,12 +245,24 @@ receipt = click.Group("receipt")
 
 @receipt.command()
 @click.argument("transaction", type=hex_id(32))
+@click.option(
+    "--checkpoint",
+    type=EXISTING_FILE,
+    help="Omit this checkpoint's validator changes. Verifiers then need it or a later one.",
+)
 @output_option
 @connection_options
 @json_option
-def get(options: ConnectionOptions, transaction: bytes, output: Path) -> None:
+def get(
+    options: ConnectionOptions, transaction: bytes, checkpoint: Path | None, output: Path
+) -> None:
     """Download a transaction's receipt to a file."""
-    raw = resolve(options).call(lambda api: api.receipt(transaction))
+
+    async def fetch(api: Client) -> bytes:
+        known = None if checkpoint is None else await _read_checkpoint(api, checkpoint)
+        return await api.receipt(transaction, known)
+
+    raw = resolve(options).call(fetch)
     write_atomically(output, raw, 0o644)
     document = {"transaction": transaction.hex(), "file": str(output), "bytes": len(raw)}
     print_document(document, f"{output}: {len(raw)} bytes")
@@ -219,12 +272,14 @@ def get(options: ConnectionOptions, transaction: bytes, output: Path) -> None:
 @proof_file
 @json_option
 def verify_receipt_command(
-    file: Path, genesis: Genesis, trusted: tuple[int, bytes] | None, checkpoint: Checkpoint | None
+    file: Path, genesis: Genesis, checkpoint: Checkpoint | None, history: HistoryProof | None
 ) -> None:
     """Verify a receipt offline against the genesis file.
 
     Exits with code 7 if the receipt is invalid.
     """
     raw = read_bounded(file, PROOF_BYTES_MAX)
-    found = verify_receipt(raw, genesis, trusted, checkpoint=checkpoint)
-    print_document({"valid": True, **to_document(found)}, statement(found))
+    found = verify_receipt(raw, genesis, checkpoint=checkpoint, history=history)
+    assumed = assumption(found.height, checkpoint, confirmed=found.confirmed)
+    document = {"valid": True, **to_document(found), "assumption": assumed}
+    print_document(document, statement(found, checkpoint))

@@ -31,16 +31,13 @@ class ChainImport:
     """Imports a chain into `directory`, resuming any interrupted import. Call `add_blocks`,
     `add_state` and `finish` in this order. Each raises `VerificationFailed` for a bad source."""
 
-    def __init__(
-        self, directory: Directory, config: NodeConfig, trusted: tuple[int, bytes] | None
-    ) -> None:
-        """`trusted` is a (height, block hash) that the chain must contain. Raises `ChainExists` if
-        `directory` already has a chain."""
+    def __init__(self, directory: Directory, config: NodeConfig) -> None:
+        """Raises `ChainExists` if `directory` already has a chain."""
         if directory.data_path.exists():
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
         self._recovered = recovered(None if self._members is None else self._members.checkpoint)
-        self._trusted, self._config, self._path = trusted, config, directory.path
+        self._config, self._path = config, directory.path
         self._store = UnfinishedStore(
             directory.data_path,
             self._genesis.parameters.state_buckets,
@@ -109,7 +106,7 @@ class ChainImport:
 
         checkpoint = None if self._members is None else self._members.checkpoint
         if genesis.parameters.rules_version in RULE_SETS:
-            execute_export(ChainReader(frames()), genesis, None, checkpoint, store.path)
+            execute_export(ChainReader(frames()), genesis, checkpoint, store.path)
         raise VerificationFailed(f"the state does not match block {last}")
 
     def how_to_continue(self) -> str:
@@ -148,13 +145,8 @@ class ChainImport:
         self.tip, self._validators = header, validators
 
     def _check_history(self) -> None:
-        """Checks all imported blocks against any block hash and checkpoint that the operator
-        supplied. This includes blocks from an interrupted import, which may have run without
-        them."""
-        if self._trusted is not None:
-            height, block_hash = self._trusted
-            if self._store.height_of(block_hash) != height:
-                raise VerificationFailed(f"block {height}: the chain lacks the trusted block")
+        """Checks all imported blocks against the directory's checkpoint. This includes blocks from
+        an interrupted import, which may have run without it."""
         if self._members is not None:
             checkpoint = self._members.checkpoint
             header = self._store.header(checkpoint.header.height) or self.tip

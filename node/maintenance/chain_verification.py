@@ -2,15 +2,16 @@
 
 import tempfile
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from chain.block import result_tree
+from chain.block import Header, result_tree
 from chain.certificate import check_certificate
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.lineage import Checkpoint, recovered
 from chain.signatures import Claim, verdicts
 from chain.transaction import signing_payload
@@ -45,33 +46,30 @@ CHECKED: Final = (
 class VerifiedChain:
     """The result of verifying a chain export: its last block and its transaction counts.
 
-    `signers` are the validators that signed the last block. `replaced` says whether the validator
-    set changed between that block and the checkpoint used for verification. It is None if there was
-    no checkpoint or the checkpoint is older than the block.
+    `signers` are the validators that signed the last block. `confirmed` says whether hashes link
+    that block to the checkpoint used for verification.
     """
 
-    height: int
-    block_hash: bytes
-    state_root: bytes
+    header: Header
     transactions: int
     rejected: int
     signers: tuple[str, ...]
-    replaced: bool | None
+    confirmed: bool = False
 
 
 def verify_chain(
     file: BinaryIO,
     genesis: Genesis,
     progress: Callable[[int], None],
-    trusted: tuple[int, bytes] | None = None,
     *,
     checkpoint: Checkpoint | None = None,
+    history: HistoryProof | None = None,
 ) -> VerifiedChain:
     """Verifies an exported chain by executing it from `genesis`. `progress` gets the bytes read.
 
-    `trusted` is a (height, block hash) that the chain must contain. Raises `VerificationFailed` for
-    the first block that is invalid or contradicts `checkpoint`, or `UpgradeRequired` if the chain
-    needs newer software.
+    An export that ends before `checkpoint` needs the `history` proof for its last block. Raises
+    `VerificationFailed` for the first block that is invalid or contradicts the checkpoint, or
+    `UpgradeRequired` if the chain needs newer software.
     """
 
     def chunks() -> Iterator[bytes]:
@@ -79,25 +77,42 @@ def verify_chain(
             yield chunk
             progress(file.tell())
 
-    return execute_export(ChainReader(chunks()), genesis, trusted, checkpoint)
+    found = execute_export(ChainReader(chunks()), genesis, checkpoint)
+    if checkpoint is None:
+        return found
+    height = found.header.height
+    try:
+        confirmed = checkpoint.confirms(found.header, history)
+    except InvalidMessage as error:
+        raise _invalid_block(height, describe_invalid(error)) from None
+    # A forger could otherwise end the export just before the first block that would expose it.
+    if not confirmed and height < checkpoint.header.height:
+        raise VerificationFailed(
+            f"the export ends at block {height}, and nothing links it to the later checkpoint",
+            why="former validators can sign other blocks for their own term",
+            fix=(
+                f"run medlock chain history {height} with this checkpoint and pass the file as "
+                "--history, or pass only --genesis to rely on the validators' keys"
+            ),
+        )
+    return replace(found, confirmed=confirmed)
 
 
 def execute_export(
     reader: ChainReader,
     genesis: Genesis,
-    trusted: tuple[int, bytes] | None,
     checkpoint: Checkpoint | None,
     parent: Path | None = None,
 ) -> VerifiedChain:
     """Verifies a chain export by executing its blocks from `genesis` in a temporary store in the
-    directory `parent`. The chain must contain the `trusted` (height, hash) and must not contradict
-    `checkpoint`, which may be later than the export's last block."""
+    directory `parent`. The chain must not contradict `checkpoint`, which may be later than the
+    export's last block."""
     reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)
         try:
             begin_chain(store, genesis)
-            return _replay(reader, genesis, store, trusted, checkpoint)
+            return _replay(reader, genesis, store, checkpoint)
         finally:
             store.close()
 
@@ -106,7 +121,6 @@ def _replay(
     reader: ChainReader,
     genesis: Genesis,
     store: LedgerStore,
-    trusted: tuple[int, bytes] | None,
     checkpoint: Checkpoint | None,
 ) -> VerifiedChain:
     executor = Executor(genesis, store, checkpoint=checkpoint)
@@ -136,19 +150,12 @@ def _replay(
         rejected += sum(not result.ok for result in executed.results)
     tip = store.tip()
     assert tip is not None, "the store has no genesis block"
-    if trusted is not None:
-        header = store.header(trusted[0])
-        if header is None or header.hash != trusted[1]:
-            raise _invalid_block(trusted[0], "the block is missing or lacks the expected hash")
     exported = (each for page in reader.state() for each in page)
     for number, (theirs, ours) in enumerate(zip_longest(exported, store.state.scan(b"")), 1):
         if theirs != ours:
             raise VerificationFailed(f"state entry {number} differs from the executed state")
-    last, signers = tip.header, () if tip.certificate is None else tip.certificate.signers
-    replaced = None if checkpoint is None else checkpoint.has_replaced(last.height)
-    return VerifiedChain(
-        last.height, last.hash, last.state_root, transactions, rejected, signers, replaced
-    )
+    signers = () if tip.certificate is None else tip.certificate.signers
+    return VerifiedChain(tip.header, transactions, rejected, signers)
 
 
 def _check_block(

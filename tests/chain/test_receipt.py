@@ -70,21 +70,6 @@ def test_rejects_a_receipt_from_another_consortium(harness: Harness) -> None:
     assert code == "certificate.wrong_signature"
 
 
-@pytest.mark.guarantee("L3")
-def test_trusted_block_rules_out_other_histories(harness: Harness) -> None:
-    receipt = harness.receipt()
-    block_hash = receipt.header.hash
-    assert verify_receipt(receipt, harness.genesis, (7, block_hash)).height == 7
-    assert (
-        refused(lambda: verify_receipt(receipt, harness.genesis, (7, bytes(32))))
-        == "receipt.other_history"
-    )
-    assert (
-        refused(lambda: verify_receipt(receipt, harness.genesis, (8, block_hash)))
-        == "receipt.trusted_not_shown"
-    )
-
-
 def with_lineage(harness: Harness, following: ValidatorSet, signers: tuple[str, ...]) -> object:
     first = harness.genesis.validators
     change = harness.header(3, first, following)

@@ -10,7 +10,9 @@ from aiohttp import web
 
 from chain.certificate import Certificate
 from chain.document import to_document
+from chain.history import HistoryProof
 from chain.lineage import Checkpoint, LineageStep
+from chain.merkle import MerkleTree
 from chain.validators import ValidatorSet
 from client.api import Client, connect
 from client.errors import ApiError
@@ -53,9 +55,10 @@ class StateProofs:
         root: bytes | None = None,
         signers: tuple[str, ...] = NAMES[:3],
         lineage: tuple[LineageStep, ...] | None = None,
+        **fields: bytes,
     ) -> dict[str, Any]:
         root = self.tree.root if root is None else root
-        header = self.harness.header(7, self.three, self.three, state_root=root, timestamp_ms=2_007)
+        header = self.harness.header(7, self.three, self.three, state_root=root, **fields)
         certificate: Certificate = self.harness.certify(header, signers)
         return {
             "key": key.hex(),
@@ -212,11 +215,13 @@ async def test_state_proof_must_continue_from_the_checkpoint(
 ) -> None:
     harness, three = proofs.harness, proofs.three
     following = harness.genesis.validators if changes else three
-    header = harness.header(height, three, following, timestamp_ms=2_000 + height)
+    header = harness.header(height, three, following)
     checkpoint = Checkpoint(harness.genesis.hash, header, harness.certify(header), proofs.lineage())
     checkpoint.verify(harness.genesis)
-    saying(node, proofs.document())
+    tree = MerkleTree([header.hash] * 7)
+    saying(node, proofs.document(history_root=tree.root))
     if code is None:
+        saying(node, to_document(HistoryProof(height, header.hash, 7, tree.path(height))))
         assert (await api.state(KEY, harness.genesis, checkpoint)).value == VALUE
     else:
         with pytest.raises(NotVerified, match=code):

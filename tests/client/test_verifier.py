@@ -2,9 +2,8 @@
 
 import pytest
 
-from chain.errors import InvalidMessage
 from chain.receipt import RECEIPT
-from client.verifier import NotVerified, parse_trusted, statement, verify_receipt
+from client.verifier import NotVerified, statement, verify_receipt
 from tests.chain.harness import Harness
 
 
@@ -43,21 +42,3 @@ def test_rejects_malformed_receipt(harness: Harness, raw: bytes) -> None:
 def test_rejects_trailing_bytes(harness: Harness) -> None:
     with pytest.raises(NotVerified):
         verify_receipt(RECEIPT.encode(harness.receipt()) + b"\0", harness.genesis)
-
-
-def test_a_trusted_block_is_compared(harness: Harness) -> None:
-    receipt = harness.receipt()
-    raw = RECEIPT.encode(receipt)
-    text = f"7:{receipt.header.hash.hex()}"
-    assert verify_receipt(raw, harness.genesis, parse_trusted(text)).height == 7
-    with pytest.raises(NotVerified) as caught:
-        verify_receipt(raw, harness.genesis, (7, bytes(32)))
-    assert caught.value.code == "receipt.other_history"
-
-
-@pytest.mark.parametrize(
-    "text", ["", "7", "7:", ":00", "7:zz", "-1:" + "00" * 32, "7:" + "00" * 31]
-)
-def test_rejects_malformed_trusted_block(text: str) -> None:
-    with pytest.raises(InvalidMessage):
-        parse_trusted(text)

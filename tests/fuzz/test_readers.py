@@ -22,7 +22,7 @@ from client.epcis.document import parse_document
 from client.epcis.identifiers import parse_identifier
 from client.errors import WalletError
 from client.genesis_file import load_genesis
-from client.verifier import NotVerified, parse_trusted, verify_receipt
+from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import KdfLimits, decrypt_wallet, encrypt_wallet, new_wallet
 from client.wire import SUBMISSION, to_base64url
 from node.api.auth import assertions
@@ -247,14 +247,3 @@ def test_assertions(text: str) -> None:
 def part(value: Any) -> str:
     raw = msgspec.json.encode(value, enc_hook=repr) if value is not None else b""
     return to_base64url(raw)
-
-
-@BUDGET
-@given(st.text(max_size=90) | st.from_regex(r"\A[0-9]{1,30}:[0-9a-f]{60,66}\Z"))
-def test_trusted_points(text: str) -> None:
-    try:
-        height, block_hash = parse_trusted(text)
-    except (NotVerified, InvalidMessage, ValueError):
-        return
-    assert height >= 0
-    assert len(block_hash) == 32

@@ -13,6 +13,7 @@ from chain.genesis import Genesis
 from chain.keys import Domain
 from chain.lineage import Checkpoint, Recovery
 from chain.ownership import owned
+from chain.receipt import RECEIPT
 from chain.transaction import SIGNED, Approval, Transaction, sign_transaction
 from chain.validators import ValidatorSet
 from client.genesis_file import MemberList
@@ -220,15 +221,21 @@ REAL = "...a...b.."
 FORGERIES = {
     "xxxxxxxxxxx": {1, 2},
     "...xxxxxxxx": set(),
-    "txx": set(),
+    "txx": {1, 2},
     "...w......x": set(),
     ".w.a......x": set(),
     "...axxxxxxx": {5, 6},
-    "...atxx": set(),
+    "...atxx": {5, 6},
     "...a...bx.x": set(),
 }
 """Other histories, each with the heights of its forged blocks that a checkpoint at the end of
-`REAL` cannot expose: they have the validators and a plausible time for their height."""
+`REAL` exposes only with a history proof: they have the right validators for their height."""
+
+
+def shortened(raw: bytes, steps: int) -> bytes:
+    """Returns the receipt `raw` without the first `steps` of its lineage."""
+    receipt = RECEIPT.decode(raw)
+    return RECEIPT.encode(replace(receipt, lineage=receipt.lineage[steps:]))
 
 
 def self_signed(header: Header, network: Genesis = GENESIS) -> Recovery:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from client.genesis_file import MemberList, load_members
+from chain.merkle import MerkleTree
 from client.verifier import NotVerified, verify_receipt
 from node.assembly import assemble
 from node.backend import NotReady
@@ -17,7 +18,7 @@ from node.operator.directory import Directory
 from node.operator.errors import InvalidCheckpoint, VerificationFailed
 from node.validators.sets import check_store
 from simulator.simulation import Simulation
-from tests.node.chain_builder import FORGERIES, GENESIS, REAL, History, member_list
+from tests.node.chain_builder import FORGERIES, GENESIS, REAL, History, member_list, shortened
 
 
 @pytest.fixture(scope="module")
@@ -31,9 +32,30 @@ def test_genuine_history_agrees_with_each_of_its_checkpoints(real: History) -> N
         checkpoint.verify(GENESIS)
         check_store(real.stores[0], checkpoint)
         for height, raw in real.receipts.items():
-            replaced = None if height > at else height <= 4 <= at or height <= 8 <= at
-            assert verify_receipt(raw, GENESIS, checkpoint=checkpoint).replaced is replaced
-    assert not verify_chain(real.export(), GENESIS, bool, checkpoint=checkpoint).replaced
+            alone = verify_receipt(raw, GENESIS, checkpoint=checkpoint)
+            assert alone.confirmed is (height in (at - 1, at))
+            history = real.stores[0].history_proof(*sorted((height, at)))
+            for steps in range(len(checkpoint.lineage) + 1):
+                short = shortened(raw, steps)
+                found = verify_receipt(short, GENESIS, checkpoint=checkpoint, history=history)
+                assert found.confirmed is (height <= at)
+    assert verify_chain(real.export(), GENESIS, bool, checkpoint=checkpoint).confirmed
+
+
+def test_history_roots_and_proofs_equal_those_of_a_whole_tree(tmp_path: Path) -> None:
+    chain = History(tmp_path, "")
+    for _ in range(70):
+        chain.commit()
+    headers = chain.stores[0].headers(0, 71)
+    for at, later in enumerate(headers):
+        tree = MerkleTree([each.hash for each in headers[:at]])
+        assert later.history_root == tree.root
+        for height in range(at):
+            proof = chain.stores[0].history_proof(height, at)
+            assert proof.path == tree.path(height)
+            assert proof.proven_hash(height, later) == headers[height].hash
+            with pytest.raises(InvalidMessage, match=r"history\.wrong_path"):
+                replace(proof, height=height + 1).proven_hash(height + 1, later)
 
 
 @pytest.mark.guarantee("G8", "L3")
@@ -44,17 +66,20 @@ def test_checkpoint_exposes_a_history_signed_with_replaced_keys(
     forged, checkpoint = History(tmp_path_factory.mktemp("forged"), script), real.members_at(10)
     accepted = set()
     for height, raw in forged.receipts.items():
-        assert verify_receipt(raw, GENESIS).replaced is None, "it passes without a checkpoint"
+        assert not verify_receipt(raw, GENESIS).confirmed, "it passes without a checkpoint"
         try:
             verified = verify_receipt(raw, GENESIS, checkpoint=checkpoint.checkpoint)
         except NotVerified as error:
             assert error.code == "checkpoint.contradicted"  # noqa: PT017 - some are accepted
             continue
         if raw != real.receipts.get(height):
-            assert verified.replaced, "the verifier warns that the signers' keys are old"
+            assert not verified.confirmed
+            history = real.stores[0].history_proof(height, 10)
+            with pytest.raises(NotVerified, match=r"checkpoint\.contradicted"):
+                verify_receipt(raw, GENESIS, checkpoint=checkpoint.checkpoint, history=history)
             accepted.add(height)
     assert accepted == FORGERIES[script]
-    assert verify_chain(forged.export(), GENESIS, bool).replaced is None
+    assert not verify_chain(forged.export(), GENESIS, bool).confirmed
     with pytest.raises(VerificationFailed, match=r"checkpoint\.contradicted"):
         verify_chain(forged.export(), GENESIS, bool, checkpoint=checkpoint.checkpoint)
     with pytest.raises(InvalidCheckpoint, match="contradicts the checkpoint"):

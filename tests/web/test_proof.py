@@ -14,9 +14,10 @@ from playwright.sync_api import Page, expect
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
+from chain.history import HistoryProof
 from chain.lineage import Checkpoint
 from chain.receipt import RECEIPT, verify_receipt
-from client.genesis_file import MemberList
+from client.genesis_file import MemberList, load_history
 from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import announcement, vote, votes_of
@@ -32,19 +33,23 @@ from tests.node.chain_builder import (
     plain,
     recover,
     self_signed,
+    shortened,
 )
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
 
 GENESIS_FILE = json.dumps(to_document(GENESIS))
-VERIFY = """async ([text, files, members]) => {
-    const { readCheckpoint, readGenesis, verifyFile } = await import("/app/privacy/verifier.js");
+VERIFY = """async ([text, files, members, history]) => {
+    const { confirms, readCheckpoint, readGenesis, readHistory, verifyFile } =
+        await import("/app/privacy/verifier.js");
     const { hex, fromHex } = await import("/app/lib/bytes.js");
     const genesis = await readGenesis(new Blob([text])), verdicts = [];
     const checkpoint = members ? await readCheckpoint(new Blob([members]), genesis) : [];
+    const proof = history && await readHistory(new Blob([history]));
+    const verdict = async (it) => [hex(it.block.hash), await confirms(checkpoint, it, proof)];
     for (const file of files) {
         const verifying = verifyFile(new Blob([fromHex(file)]), genesis, () => {}, checkpoint);
-        verdicts.push(await verifying.then(({ block }) => hex(block.hash), () => null));
+        verdicts.push(await verifying.then(verdict).catch(() => null));
     }
     return verdicts;
 }"""
@@ -74,25 +79,29 @@ def five_receipts(chain: Chain) -> list[bytes]:
     return [chain.receipt(each) for each in sent]
 
 
-def in_python(file: bytes, checkpoint: Checkpoint | None) -> str | None:
-    """Returns the hash of the block that a file proves, or None if the file is invalid."""
+def in_python(file: bytes, checkpoint: Checkpoint | None, history: HistoryProof | None) -> Any:
+    """Returns the hash of a file's block and whether it is confirmed, or None if it is invalid."""
+    known: dict[str, Any] = {"checkpoint": checkpoint, "history": history}
     try:
         if file.startswith(b"\1"):
-            return verify_receipt(
-                RECEIPT.decode(file), GENESIS, checkpoint=checkpoint
-            ).block_hash.hex()
-        return verify_chain(
-            io.BytesIO(file), GENESIS, lambda _: None, checkpoint=checkpoint
-        ).block_hash.hex()
+            receipt = verify_receipt(RECEIPT.decode(file), GENESIS, **known)
+            return [receipt.block_hash.hex(), receipt.confirmed]
+        export = verify_chain(io.BytesIO(file), GENESIS, lambda _: None, **known)
+        return [export.header.hash.hex(), export.confirmed]
     except (InvalidMessage, OperatorError):
         return None
 
 
-def valid_among(page: Page, files: list[bytes], members: MemberList | None = None) -> int:
+def valid_among(
+    page: Page,
+    files: list[bytes],
+    members: MemberList | None = None,
+    history: HistoryProof | None = None,
+) -> int:
     """Returns the number of valid files, and asserts that the browser and Python agree on each."""
-    listed = members and json.dumps(to_document(members))
-    verdicts = page.evaluate(VERIFY, [GENESIS_FILE, [each.hex() for each in files], listed])
-    assert verdicts == [in_python(each, members and members.checkpoint) for each in files]
+    known = [each and json.dumps(to_document(each)) for each in (members, history)]
+    verdicts = page.evaluate(VERIFY, [GENESIS_FILE, [each.hex() for each in files], *known])
+    assert verdicts == [in_python(each, members and members.checkpoint, history) for each in files]
     return sum(each is not None for each in verdicts)
 
 
@@ -200,14 +209,55 @@ def test_a_checkpoint_exposes_the_same_forgeries_as_in_python(page: Page, tmp_pa
         assert 0 < valid_among(page, others, real.members_at(height)) < len(others)
 
 
+@pytest.mark.guarantee("G8")
+def test_history_proofs_and_short_lineages_verify_as_in_python(page: Page, tmp_path: Path) -> None:
+    real, old, forged = (History(tmp_path, script) for script in (REAL, "...a.", "...at"))
+    members, prove = real.members_at(10), real.stores[0].history_proof
+    receipts = [shortened(each, 2) for each in real.receipts.values()]
+    assert valid_among(page, receipts) == 4
+    assert valid_among(page, receipts, real.members_at(5)) == 8
+    for height in range(1, 10):
+        assert valid_among(page, [*receipts, forged.receipts[5]], members, prove(height, 10)) == 1
+    exports, proof = [old.export().read(), forged.export().read()], prove(5, 10)
+    assert valid_among(page, exports, members) == 0
+    assert valid_among(page, exports, members, proof) == 1
+    assert valid_among(page, receipts, None, proof) == 0
+    paths = (proof.path[1:], proof.path[::-1], proof.path * 2)
+    for wrong in (prove(5, 9), replace(proof, height=4), *(replace(proof, path=p) for p in paths)):
+        assert valid_among(page, receipts[3:5], members, wrong) == 0
+
+
+def test_saves_the_nodes_history_proof_for_the_command_line(
+    page: Page, consortium: Consortium, tmp_path: Path
+) -> None:
+    receipt, checkpoint, history = (tmp_path / it for it in ("receipt", "checkpoint", "history"))
+    made = consortium.do("hospital-a", "access", "request", "--patient", consortium.new_patient())
+    consortium.new_patient()
+    consortium.new_patient()
+    consortium.do("hospital-a", "chain", "checkpoint", "-o", checkpoint)
+    known = ("--checkpoint", checkpoint)
+    consortium.do("hospital-a", "receipt", "get", made["transaction"], *known, "-o", receipt)
+    consortium.do("hospital-a", "chain", "history", str(made["height"]), *known, "-o", history)
+    choose(page, receipt.read_bytes(), "receipt is genuine")
+    choose(page, checkpoint.read_bytes(), "receipt is genuine", "Checkpoint")
+    expect(page.get_by_text("part of the checkpoint's history")).to_be_visible()
+    check(page)
+    with page.expect_download() as saving:
+        page.get_by_role("button", name="Save the history proof").click()
+    assert load_history(saving.value.path()) == load_history(history)
+    page.route("**/v1/history/*", lambda route: route.fulfill(status=404, json={}))
+    choose(page, receipt.read_bytes(), "receipt is genuine")
+    expect(page.get_by_text("The result assumes")).to_be_visible()
+
+
 def test_explains_what_a_checkpoint_shows_and_why_one_is_unusable(
     page: Page, tmp_path: Path
 ) -> None:
-    real, forged = History(tmp_path, "a."), History(tmp_path, "xx")
+    real, forged = History(tmp_path, "a.."), History(tmp_path, "xx")
     choose(page, forged.receipts[2], "another network")
     choose(page, GENESIS_FILE.encode(), "receipt is genuine", "Your own genesis file")
     expect(page.get_by_text("Whether the signers had been replaced")).to_be_visible()
-    document = to_document(real.members_at(2))
+    document = to_document(real.members_at(3))
 
     def changed(**fields: object) -> bytes:
         return json.dumps({"checkpoint": document["checkpoint"] | fields}).encode()
@@ -219,6 +269,12 @@ def test_explains_what_a_checkpoint_shows_and_why_one_is_unusable(
     choose(page, real.receipts[1], "receipt is genuine")
     expect(page.get_by_text("used their old keys later")).to_be_visible()
     expect(page.get_by_text("The checkpoint confirms")).to_be_visible()
+    choose(page, b"{}", "history proof is incomplete", "History proof")
+    for height, message in ((2, "for another block"), (1, "receipt is genuine")):
+        proof = json.dumps(to_document(real.stores[0].history_proof(height, 3)))
+        choose(page, proof.encode(), message, "History proof")
+    expect(page.get_by_text("part of the checkpoint's history")).to_be_visible()
+    expect(page.get_by_text("used their old keys later")).to_have_count(0)
 
 
 @pytest.mark.guarantee("G9")
@@ -229,7 +285,8 @@ def test_what_follows_a_recovery_needs_its_statement(page: Page, chain: Chain) -
     files = [early, late, chain.export().read()]
     assert valid_among(page, files) == 1
     assert valid_among(page, files, statement) == 3
-    assert valid_among(page, tampered(late), statement) == 0
+    assert valid_among(page, [short := shortened(late, 1)], statement) == 1
+    assert valid_among(page, [each for each in tampered(late) if each != short], statement) == 0
     choose(page, late, "another network")
     choose(page, GENESIS_FILE.encode(), "for the recovery statement", "Your own genesis file")
     unsigned = to_document(statement)

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from chain.block import Header
 from chain.genesis import Genesis
+from chain.history import HistoryProof
 from chain.transaction import SIGNED
 from client import endpoints
 from client.models.blocks import (
@@ -25,7 +26,7 @@ from node.api.routes.attachments import OCTETS
 from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, BLOCKS_PAGE_MAX, CHUNK_S_MAX
 from node.api.server.paging import or_404, read_state
-from node.api.server.parameters import BLOCK, STATE_KEY, choice, number
+from node.api.server.parameters import BLOCK, HEIGHT, STATE_KEY, choice, number
 from node.api.server.routing import BYTES, Router, responds_as
 from node.backend import Busy
 from node.blocks.chain_file import export_chain
@@ -110,6 +111,20 @@ async def get_chain(call: Call) -> web.StreamResponse:
         finally:
             await call.backend.in_thread(release_snapshot)
     return response
+
+
+@ROUTES.get(
+    endpoints.HISTORY,
+    COMMON_DATA,
+    HEIGHT,
+    number("at", 1, 2**63 - 1, "a later height, such as a checkpoint's; defaults to the latest"),
+)
+async def get_history_proof(call: Call) -> HistoryProof:
+    """Returns the proof that a block is part of the history root of the later block `at`."""
+    store, height = call.backend.store, call.arguments["height"]
+    at = call.arguments["at"] or tip_header(store).height
+    found = await call.backend.in_thread(lambda: store.history_proof(height, at))
+    return or_404(found, "block", "query.at" if height < at else "path.height")
 
 
 @ROUTES.get(endpoints.GENESIS, COMMON_DATA)

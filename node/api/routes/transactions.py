@@ -1,9 +1,11 @@
 """Routes that submit transactions and return their status and receipts."""
 
 import datetime as dt
+from functools import partial
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.receipt import RECEIPT
@@ -165,6 +167,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     _OUTCOME,
     [_json_or_receipt(endpoints.RECEIPT.response, "The receipt")],
     _TRANSACTION_ID,
+    number("since", 0, 2**63 - 1, "a checkpoint's height, at which to start the lineage", 0),
 )
 async def get_receipt(call: Call) -> web.Response:
     """Returns the receipt that proves that a transaction was committed."""
@@ -172,6 +175,8 @@ async def get_receipt(call: Call) -> web.Response:
     raw = await call.backend.receipt(transaction_id)
     if raw is None or not await call.backend.in_thread(lambda: _may_see_receipt(call, raw)):
         raise not_found("receipt", "path.id")
+    if since := call.arguments["since"]:
+        raw = await call.backend.in_thread(partial(_shortened, raw, since))
     if call.wants_msgpack:
         return web.Response(body=raw, content_type=MSGPACK)
     return call.reply(TransactionReceipt(transaction_id, raw))
@@ -200,6 +205,13 @@ def _find(call: Call, transaction_id: bytes) -> TransactionStatus | None:
     if not (call.may(Scope.LEDGER_COMMON) or _may_see(call, block.transactions[index])):
         return None
     return TransactionStatus(transaction_id, "committed", height, index, results[index])
+
+
+def _shortened(raw: bytes, since: int) -> bytes:
+    """Returns the receipt `raw` without the validator set changes below the height `since`."""
+    receipt = RECEIPT.decode(raw)
+    lineage = tuple(step for step in receipt.lineage if step.header.height >= since)
+    return RECEIPT.encode(replace(receipt, lineage=lineage))
 
 
 def _may_see_receipt(call: Call, raw: bytes) -> bool:

@@ -150,6 +150,7 @@ MEMBER: Final = Parameter(
     {"type": "string", "pattern": f"^{_MEMBER}$"},
     "the organization's ID",
 )
+HEIGHT: Final = replace(number("height", 0, 2**63 - 1, "a block's height"), location="path")
 BLOCK: Final = Parameter(
     "block",
     "path",

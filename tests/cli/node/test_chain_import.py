@@ -65,9 +65,9 @@ def encoded(frames: Frames) -> bytes:
     return b"".join(msgpack.packb(b"\1" + canonical.encode(each)) for each in frames)
 
 
-def run(medlock: Terminal, directory: Directory, export: bytes, *options: str) -> Outcome:
+def run(medlock: Terminal, directory: Directory, export: bytes) -> Outcome:
     Path("export").write_bytes(export)
-    return medlock.run("chain", "import", "export", "--dir", directory.path, "--json", *options)
+    return medlock.run("chain", "import", "export", "--dir", directory.path, "--json")
 
 
 def assert_equals_replay(directory: Directory, chain: History) -> None:
@@ -86,6 +86,7 @@ def assert_equals_replay(directory: Directory, chain: History) -> None:
         assert ours == theirs
         key, _ = next(store.state.scan(b""))
         assert store.prove(key) == replayed.prove(key)
+        assert store.history_proof(1, chain.height) == replayed.history_proof(1, chain.height)
     assert not list(directory.path.glob("data.part*"))
 
 
@@ -95,7 +96,7 @@ def test_import_equals_a_replay_and_never_overwrites_a_chain(
     monkeypatch.setattr(chain_file, "PAGE_BYTES", 500)
     assert len(frames_of(chain)) > STATE + 3, "the state must have several pages"
     tip = f"{LAST}:{chain.stores[0].header(LAST).hash.hex()}"
-    done = run(medlock, directory, chain.export().read(), "--trusted", tip).document
+    done = run(medlock, directory, chain.export().read()).document
     assert f"{done['height']}:{done['block_hash']}" == tip
     assert medlock.run("chain", "verify", "export", "--dir", directory.path).code == 0
     assert run(medlock, directory, chain.export().read()).error["number"] == "E081"
@@ -228,9 +229,6 @@ def test_history_of_former_validators_is_rejected_even_if_it_is_already_stored(
 ) -> None:
     forged = History(tmp_path, "xxxxxxx").export().read()
     assert "truncated" in run(medlock, directory, forged[:-1]).error["cause"]
-    trusted = f"1:{chain.stores[0].header(1).hash.hex()}"
-    error = run(medlock, directory, forged, "--trusted", trusted).error
-    assert error["cause"] == "block 1: the chain lacks the trusted block"
     write_document(directory.members_path, to_document(chain.members_at(LAST)))
     assert "contradicts the checkpoint" in run(medlock, directory, forged).error["cause"]
     error = run(medlock, directory, chain.export().read()).error
@@ -238,6 +236,19 @@ def test_history_of_former_validators_is_rejected_even_if_it_is_already_stored(
     shutil.rmtree(error["fix"].rpartition("delete ")[2])
     assert "block 1: checkpoint.contradicted" in run(medlock, directory, forged).error["cause"]
     assert not directory.data_path.exists()
+
+
+def test_certified_block_with_a_wrong_history_root_is_rejected(
+    medlock: Terminal, directory: Directory, tmp_path: Path
+) -> None:
+    faulty = History(tmp_path, "..")
+    for store in faulty.stores:
+        store.history_root = lambda _: bytes(32)
+    faulty.commit(plain(faulty))
+    imported = run(medlock, directory, faulty.export().read())
+    verified = medlock.run("chain", "verify", "export", "--dir", directory.path, "--json")
+    for each in (imported, verified):
+        assert re.search("block 3: block.other_root.*history_root", each.error["cause"])
 
 
 def test_unfinished_import_of_another_network_is_not_continued(

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.document import to_document
-from client.genesis_file import save_genesis, write_document
+from client.genesis_file import load_history, save_genesis, write_document
 from node.assembly import begin_chain
 from node.operator.directory import Directory
 from storage.integrity import create_store
@@ -35,7 +36,6 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name, history in (("real", real), ("forged", forged)):
         (path / f"{name}.receipt").write_bytes(history.receipts[history.height])
         (path / f"{name}.chain").write_bytes(history.export().read())
-    (path / "early.receipt").write_bytes(real.receipts[1])
     return path
 
 
@@ -55,12 +55,42 @@ def test_verifier_admits_what_it_cannot_know_and_uses_a_checkpoint(
         failure = verify("forged", *options, "--json")
         assert failure.code == 7
         assert "contradicts the checkpoint at height 3" in failure.error["cause"]
-        assert verify("real", *options, "--json").document["replaced"] is False
+        assert verify("real", *options, "--json").document["confirmed"] is True
 
 
-def test_verifier_warns_if_the_signers_have_changed_since(medlock: Terminal, files: Path) -> None:
-    verified = medlock.run("receipt", "verify", files / "early.receipt", "--dir", files)
-    assert "the set has changed since" in verified.out
+@pytest.mark.guarantee("G8", "L3")
+@pytest.mark.parametrize("group", ["receipt", "chain"])
+def test_history_proof_tells_an_old_block_from_a_forgery_of_its_validators(
+    medlock: Terminal, tmp_path: Path, group: str
+) -> None:
+    real, old, forged = (History(tmp_path, script) for script in ("....a.", "..", ".t"))
+    save_genesis(tmp_path / "genesis.json", GENESIS)
+    write_document(tmp_path / "members.json", to_document(real.members_at(6)))
+
+    def verify(chain: History, proof: Any = None) -> Outcome:
+        file, saved = tmp_path / "file", tmp_path / "history.json"
+        file.write_bytes(chain.receipts[2] if group == "receipt" else chain.export().read())
+        options = ()
+        if proof is not None:
+            write_document(saved, to_document(proof))
+            options = ("--history", saved)
+        return medlock.run(group, "verify", file, "--dir", tmp_path, *options, "--json")
+
+    prove = real.stores[0].history_proof
+    found = verify(old, prove(2, 6)).document
+    assert (found["confirmed"], found["assumption"]) == (True, None)
+    for chain, proof, cause in (
+        (forged, prove(2, 6), "contradicts the checkpoint"),
+        (forged, replace(prove(2, 6), block_hash=forged.stores[0].header(2).hash), "does not lead"),
+        (old, prove(3, 6), "is for block 3, not for block 2"),
+        (old, prove(2, 5), "leads to block 5, not to block 6"),
+        (old, GENESIS, "is not a history proof"),
+    ):
+        failure = verify(chain, proof)
+        assert (failure.code, cause in failure.error["cause"]) == (7, True)
+    unproven = verify(forged)
+    advice = unproven.document["assumption"] if group == "receipt" else unproven.error["fix"]
+    assert "medlock chain history 2" in advice
 
 
 @pytest.mark.parametrize(
@@ -142,6 +172,26 @@ def test_both_commands_save_the_same_verifiable_checkpoint(serving: Any) -> None
         assert real.own.members_path.read_bytes() == (real.path / "checkpoint.json").read_bytes()
 
 
+def test_history_proof_is_saved_only_if_it_leads_to_the_checkpoint(
+    serving: Any, tmp_path: Path
+) -> None:
+    checkpoint, saved = tmp_path / "checkpoint.json", tmp_path / "history.json"
+    options = ("--as", "hospital-a", "--checkpoint", checkpoint, "-o", saved, "--json")
+    with serving("real") as real:
+        real.command_node.commit()
+        real.command_node.commit()
+        real.ok("chain", "checkpoint", "--as", "hospital-a", "-o", checkpoint)
+        real.command_node.commit()
+        assert "does not precede" in real.run("chain", "history", 3, *options).error["cause"]
+        assert real.run("chain", "history", 1, *options).code == 0
+        expected = real.command_node.store.history_proof(1, 3)
+    with serving("forged") as forged:
+        for code in ("block.unknown", "history.wrong_path"):
+            assert forged.run("chain", "history", 1, *options).error["code"] == code
+            forged.command_node.commit()
+    assert load_history(saved) == expected
+
+
 def test_find_peers_rejects_a_history_that_contradicts_the_store(serving: Any) -> None:
     with serving("real") as real:
         real.copy_first_block()
@@ -157,7 +207,7 @@ def test_find_peers_keeps_a_checkpoint_that_the_new_one_does_not_continue(servin
         assert real.find_peers().code == 0
     before = real.own.members_path.read_bytes()
     with serving("forged") as forged:
-        for _ in range(3):
+        for _ in range(5):
             assert "checkpoint.contradicted" in forged.find_peers().error["cause"]
             forged.command_node.commit()
     assert real.own.members_path.read_bytes() == before

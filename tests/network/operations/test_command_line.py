@@ -92,8 +92,6 @@ def test_an_exported_chain_verifies_and_any_corruption_is_detected(
         assert error_of(output.err)["number"] == "E050"
     chain.write_bytes(intact[:-10])
     medlock(*check, exit_code=7)
-    chain.write_bytes(intact)
-    medlock(*check, "--trusted", f"1:{'00' * 32}", exit_code=7)
 
 
 def test_a_node_can_be_killed_paused_and_restarted(faulty_network: Testnet) -> None:

@@ -62,9 +62,6 @@ def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     assert output.out.decode().startswith(
         f"VALID height {proven.height}, {proven.signatures} of 4 signatures, result ok\n"
     )
-    known = f"{proven.height}:{proven.block_hash.hex()}"
-    medlock(*arguments, "--trusted", known)
-    medlock(*arguments, "--trusted", f"{proven.height}:{'0' * 64}", exit_code=7)
 
 
 @pytest.mark.guarantee("G7")

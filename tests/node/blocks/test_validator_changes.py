@@ -147,7 +147,7 @@ def test_export_with_validator_changes_verifies(chain: Chain) -> None:
     chain.keys["hospital-b"] = key(votes_of("hospital-b", 1))
     chain.commit(plain(chain), seals=("hospital-b", "regulator", "wholesaler"))
     verified = verify_chain(chain.export(), GENESIS, lambda _: None)
-    assert (verified.height, verified.rejected) == (6, 0)
+    assert (verified.header.height, verified.rejected) == (6, 0)
 
 
 @pytest.mark.guarantee("C21")

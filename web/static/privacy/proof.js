@@ -4,9 +4,9 @@ import { useState } from "preact/hooks";
 import { decodeAction } from "../lib/actions.js";
 import { hex } from "../lib/bytes.js";
 import { Problem, explain } from "../lib/problems.js";
-import { Details, Field, Page, html, useLoad } from "../lib/ui.js";
+import { Button, Details, Field, Page, download, html, useLoad } from "../lib/ui.js";
 import { dateTime, listed, t } from "../lib/i18n.js";
-import { hasReplaced, readCheckpoint, readGenesis, verifyFile } from "./verifier.js";
+import { confirms, readCheckpoint, readGenesis, readHistory, verifyFile } from "./verifier.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Block} from "./verifier.js" */
@@ -18,11 +18,12 @@ export default function ProofPage({ session }) {
   const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
   const [genesis, setGenesis] = useState(/** @type {File | undefined} */ (undefined));
   const [checkpoint, setCheckpoint] = useState(/** @type {File | undefined} */ (undefined));
+  const [history, setHistory] = useState(/** @type {File | undefined} */ (undefined));
   const [progress, setProgress] = useState(0);
   const { data: proof, error } = useLoad(async () => {
     setProgress(0);
-    return file && examine(session, file, genesis, checkpoint, setProgress);
-  }, [file, genesis, checkpoint]);
+    return file && examine(session, file, { genesis, checkpoint, history }, setProgress);
+  }, [file, genesis, checkpoint, history]);
   const waiting = file ? t("privacy.proof.checking") : t("privacy.proof.answer");
 
   return html`<${Page}
@@ -52,6 +53,12 @@ export default function ProofPage({ session }) {
         hint=${t("privacy.proof.checkpoint_hint")}
         onChange=${(/** @type {any} */ event) => setCheckpoint(event.target.files[0])}
       />
+      <${Field}
+        type="file"
+        label=${t("privacy.proof.history")}
+        hint=${t("privacy.proof.history_hint")}
+        onChange=${(/** @type {any} */ event) => setHistory(event.target.files[0])}
+      />
     </div>
   <//>`;
 }
@@ -59,24 +66,38 @@ export default function ProofPage({ session }) {
 /**
  * Verifies a receipt or export, by default against the node's genesis file. Throws a `Problem` if
  * it is invalid.
- * @param {Session} session @param {Blob} file @param {File} [ownGenesis]
- * @param {File} [checkpointFile] @param {(share: number) => void} onProgress
+ * @param {Session} session @param {Blob} file
+ * @param {{genesis?: File, checkpoint?: File, history?: File}} own The files that the user chose.
+ * @param {(share: number) => void} onProgress
  */
-export async function examine(session, file, ownGenesis, checkpointFile, onProgress = () => {}) {
-  const genesis = await readGenesis(ownGenesis ?? new Blob([await session.bytes("/v1/genesis")]));
+export async function examine(session, file, own = {}, onProgress = () => {}) {
+  const genesis = await readGenesis(own.genesis ?? new Blob([await session.bytes("/v1/genesis")]));
   /** @type {Awaited<ReturnType<typeof readCheckpoint>>} */
-  const checkpoint = checkpointFile ? await readCheckpoint(checkpointFile, genesis) : [];
+  const checkpoint = own.checkpoint ? await readCheckpoint(own.checkpoint, genesis) : [];
   const verified = await verifyFile(file, genesis, onProgress, checkpoint);
-  const replaced = hasReplaced(checkpoint, verified.block);
   const isOurs = genesis.hash === session.network.genesis_hash;
+  const [height, at] = [verified.block.height, checkpoint.at(-1)?.height ?? 0];
+  const shouldFetch = isOurs && height < at && !own.history;
+  const fetched = shouldFetch ? await fetchHistory(session, height, at) : undefined;
+  const history = own.history ?? (fetched && new Blob([fetched]));
+  const isConfirmed = await confirms(checkpoint, verified, history && (await readHistory(history)));
+  const link = { isCovered: height <= at, isConfirmed, fetched };
   const isOnNode = isOurs && (await nodeHas(session, verified.block));
   // A receipt is still valid if it contains actions from a newer software version.
   const actions = await Promise.all(
     (verified.receipt?.actions ?? []).map((raw) => decodeAction(raw).catch(() => hex(raw))),
   );
   const statements = (checkpoint.statements ?? []).map((it) => `${it.height}:${hex(it.hash)}`);
-  return { ...verified, genesis, isOurs, isOnNode, replaced, actions, statements };
+  return { ...verified, genesis, isOurs, isOnNode, link, actions, statements };
 }
+
+/**
+ * Returns the node's proof that block `height` precedes block `at`. If the node is unreachable or
+ * behind, there is none, and the page says what it could not check.
+ * @param {Session} session @param {number} height @param {number} at
+ */
+const fetchHistory = (session, height, at) =>
+  session.bytes(`/v1/history/${height}?at=${at}`).catch(() => undefined);
 
 /**
  * Compares a block with the node's, and throws a `Problem` if they differ. Former validators could
@@ -102,7 +123,8 @@ export function verdict({ block, receipt }) {
 
 /** @param {{session: Session, proof: Proof, isOwnGenesis?: boolean}} props */
 export function Findings({ session, proof, isOwnGenesis }) {
-  const { block, changes, receipt, chain, genesis, isOurs, isOnNode, replaced, actions } = proof;
+  const { block, changes, receipt, chain, genesis, isOurs, isOnNode, link, actions } = proof;
+  const { fetched } = link;
   const names = listed(block.signers.map((each) => (isOurs ? session.nameOf(each) : each)));
   const details = {
     genesis: genesis.hash,
@@ -117,9 +139,11 @@ export function Findings({ session, proof, isOwnGenesis }) {
         <li>${chain ? t("privacy.proof.blocks", chain) : t("privacy.proof.included")}</li>
         <li>${t("privacy.proof.signers", { ...block, names, count: block.signers.length })}</li>
         <li>${t("privacy.proof.changes", { count: changes })}</li>
-        ${replaced !== null && html`<li>${t("privacy.proof.in_checkpoint")}</li>`}
+        ${link.isConfirmed && html`<li>${t("privacy.proof.confirmed")}</li>`}
+        ${link.isCovered && html`<li>${t("privacy.proof.in_checkpoint")}</li>`}
         ${isOnNode && html`<li>${t("privacy.proof.on_node", session.network)}</li>`}
       </ul>
+      ${fetched && html`<${Button} action=${() => download(`history-${block.height}.json`, fetched)}>${t("privacy.proof.save_history")}<//>`}
       <${Details}><pre class="document" lang="en">${JSON.stringify(details, null, 2)}</pre><//>
     </section>
     <section class="card">
@@ -127,8 +151,8 @@ export function Findings({ session, proof, isOwnGenesis }) {
       <ul>
         <li>${t("privacy.proof.rules")} <code lang="en">medlock chain verify</code></li>
         <li>${chain ? t("privacy.proof.later_blocks") : t("privacy.proof.later")}</li>
-        ${replaced === null && html`<li>${t("privacy.proof.maybe_replaced")}</li>`}
-        ${replaced && !isOnNode && html`<li>${t("privacy.proof.replaced")}</li>`}
+        ${!link.isCovered && html`<li>${t("privacy.proof.maybe_replaced")}</li>`}
+        ${link.isCovered && !link.isConfirmed && html`<li>${t("privacy.proof.unconfirmed")}</li>`}
         ${proof.statements.map(
           (each) => html`<li>${t("privacy.proof.statement")} <code>${each}</code></li>`,
         )}

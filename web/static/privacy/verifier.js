@@ -20,10 +20,11 @@ import { Problem } from "../lib/problems.js";
  */
 /** @typedef {Awaited<ReturnType<typeof certified>>} Block */
 /**
- * @typedef {Block[] & {recovered?: string[], statements?: Statement[]}} Checkpoint Its lineage,
- *   then its own block. Empty if there is none.
+ * @typedef {Block[] & {recovered?: string[], statements?: Statement[], lineage?: any[]}}
+ *   Checkpoint The blocks of its lineage, then its own block. Empty if there is none.
  */
 /** @typedef {{hash: Bytes, height: number, parent: Bytes}} Statement A recovery's block. */
+/** @typedef {{height: number, hash: Bytes, at: number, path: Bytes[]}} HistoryProof */
 /**
  * @typedef {object} Verified The result of verifying a file.
  * @property {Block} block The receipt's block, or the export's last.
@@ -36,6 +37,7 @@ import { Problem } from "../lib/problems.js";
 export const RECOVERY_VIEW = 2 ** 32 + 1;
 const GENESIS_BYTES_MAX = 8 << 20;
 const RECEIPT_BYTES_MAX = 256 << 20;
+const HISTORY_BYTES_MAX = 1 << 14;
 const ENTRY_BYTES_MAX = 48 << 20;
 /** The size of the length that follows each of MessagePack's markers for a byte string. */
 const LENGTH_BYTES = new Map([
@@ -98,7 +100,7 @@ export async function readCheckpoint(file, genesis) {
     if (network === genesis.hash) {
       const blocks = await history(header, certificate, lineage, { ...genesis, recovered });
       await checkRecoveries(statements, blocks);
-      return Object.assign(blocks, { recovered, statements });
+      return Object.assign(blocks, { recovered, statements, lineage });
     }
   } catch (cause) {
     if (cause instanceof Problem && cause.code === "proof.unknown_suite") throw cause;
@@ -128,13 +130,58 @@ async function checkRecoveries(statements, blocks) {
 }
 
 /**
- * Returns whether the validators of `block` had changed by the checkpoint, or null if the
- * checkpoint cannot tell.
- * @param {Checkpoint} checkpoint @param {Block} block
+ * Parses a history proof without verifying it. Throws a `Problem` if it is malformed.
+ * @param {Blob} file @returns {Promise<HistoryProof>}
  */
-export function hasReplaced(checkpoint, block) {
-  const later = checkpoint.filter((each) => each.height >= block.height);
-  return later.length ? later.some(changesValidators) : null;
+export async function readHistory(file) {
+  const schema = await ownSchema("history-schema");
+  try {
+    if (file.size > HISTORY_BYTES_MAX) throw new RangeError("too large");
+    const [height, hash, at, path] = toFields(schema, JSON.parse(await file.text()), "history");
+    return { height, hash: bytes(hash, 32), at, path: array(path).map((it) => bytes(it, 32)) };
+  } catch (cause) {
+    throw new Problem("proof.no_history", { cause });
+  }
+}
+
+/**
+ * Returns whether hashes alone link a verified file to the checkpoint, like `Checkpoint.confirms`.
+ * Throws a `Problem` if `proof` is invalid, shows another block, or is missing for an export that
+ * ends before the checkpoint.
+ * @param {Checkpoint} checkpoint @param {Verified} verified @param {HistoryProof} [proof]
+ */
+export async function confirms(checkpoint, { block, chain }, proof) {
+  const known = checkpoint.at(-1);
+  const place = `block ${block.height}`;
+  if (!proof) {
+    if (!known) return false;
+    const isNamed = equal(block.hash, known.hash) || equal(block.hash, known.parent);
+    need(isNamed || !chain || block.height > known.height, "proof.needs_history", place);
+    return isNamed;
+  }
+  need(known, "proof.unrelated_history", "checkpoint");
+  const [earlier, later] = [block, known].sort((one, other) => one.height - other.height);
+  const fits = proof.height === earlier.height && proof.at === later.height;
+  need(fits, "proof.unrelated_history", place);
+  need(equal(await rootOfHistory(proof), later.historyRoot), "proof.broken_history", place);
+  need(equal(proof.hash, earlier.hash), "proof.contradicts_checkpoint", place);
+  return block.height < known.height;
+}
+
+/**
+ * Returns the history root to which a proof leads. The two heights determine each sibling's side.
+ * @param {HistoryProof} proof
+ */
+async function rootOfHistory({ height, hash, at, path }) {
+  const lefts = [];
+  // Heights can exceed the 32 bits of JavaScript's bitwise operators.
+  for (let width = 1; width < at; width *= 2) {
+    const index = Math.floor(height / width);
+    const isLeft = index % 2 === 1;
+    if (isLeft || (index + 1) * width < at) lefts.push(isLeft);
+  }
+  need(height < at && lefts.length === path.length, "proof.broken_history", "path");
+  return climb(hash, path, lefts);
 }
 
 /**
@@ -176,6 +223,18 @@ async function history(header, certificate, lineage, genesis) {
 }
 
 /**
+ * Returns the `lineage` of `header`, preceded by any of the checkpoint's steps that lead up to it.
+ * @param {Checkpoint} checkpoint @param {unknown} header @param {unknown} lineage
+ */
+function complete(checkpoint, header, lineage) {
+  const steps = array(lineage);
+  const first = readHeader(steps.length ? steps[0][0] : header);
+  const earlier = (checkpoint.lineage ?? []).filter((_, i) => checkpoint[i].height < first.height);
+  const last = checkpoint[earlier.length - 1];
+  return last && equal(last.nextVoters, bytes(first.voters)) ? [...earlier, ...steps] : steps;
+}
+
+/**
  * Requires `block` to agree with the checkpoint's nearest blocks before and after it.
  * @param {Checkpoint} checkpoint @param {Block} block
  */
@@ -193,7 +252,6 @@ function checkBlock(checkpoint, block) {
 /** @param {Block} earlier @param {Block} later */
 const canPrecede = (earlier, later) =>
   earlier.height < later.height &&
-  earlier.timeMs < later.timeMs &&
   (later.height !== earlier.height + 1 || equal(later.parent, earlier.hash));
 
 /** @param {Block} block */
@@ -208,7 +266,7 @@ async function verifyReceipt(raw, genesis, checkpoint) {
     decode(raw),
     8,
   );
-  const blocks = await history(header, certificate, lineage, genesis);
+  const blocks = await history(header, certificate, complete(checkpoint, header, lineage), genesis);
   const block = blocks[blocks.length - 1];
   for (const each of blocks) checkBlock(checkpoint, each);
   const shown = new Set(blocks.map((each) => each.height));
@@ -230,7 +288,7 @@ async function verifyReceipt(raw, genesis, checkpoint) {
   );
   const [sender, , , actions] = decode(body);
   const receipt = { id: hex(id), sender: hex(sender), actions, result: result[0] };
-  return { block, changes: lineage.length, receipt };
+  return { block, changes: blocks.length - 1, receipt };
 }
 
 /**
@@ -295,8 +353,8 @@ async function verifyChain(entries, genesis, checkpoint) {
  * @param {Genesis} genesis
  */
 async function certified(header, certificate, validators, genesis) {
-  const [chainId, height, parent, timeMs, , transactionRoot, resultRoot, , voters, nextVoters] =
-    array(header, 11);
+  const fields = readHeader(header);
+  const { chainId, height, voters } = fields;
   const [signedHeight, view, signedHash, seals] = array(certificate, 4);
   const hash = await sha256(encode(header));
   const place = `block ${Number(height)}`;
@@ -327,19 +385,15 @@ async function certified(header, certificate, validators, genesis) {
   const needed = isRecovery ? validatorCount / 2 : quorum(validatorCount);
   need(signers.length >= needed, "proof.unsigned", `${place}: quorum`);
   need(!isRecovery || genesis.recovered?.includes(hex(hash)), "proof.needs_statement", place);
-  return {
-    hash,
-    height,
-    parent,
-    timeMs,
-    transactionRoot,
-    resultRoot,
-    voters,
-    nextVoters,
-    signers,
-    validatorCount,
-    isRecovery,
-  };
+  return { ...fields, hash, signers, validatorCount, isRecovery };
+}
+
+/** Names the fields of a header that the verifier uses. @param {unknown} header */
+function readHeader(header) {
+  const [chainId, height, parent, timeMs, , ...hashes] = array(header, 11);
+  const [transactionRoot, resultRoot, , voters, nextVoters, historyRoot] = hashes;
+  const roots = { transactionRoot, resultRoot, historyRoot };
+  return { chainId, height, parent, timeMs, voters, nextVoters, ...roots };
 }
 
 /** Returns the quorum for `n` validators, as in `chain/validators.py`. @param {number} n */
@@ -384,9 +438,18 @@ async function rootOfPath(leaf, sides, path) {
   const fits =
     siblings.length <= 32 && Number.isInteger(sides) && sides >= 0 && sides < 2 ** siblings.length;
   need(fits, "proof.changed", "sides");
+  const lefts = siblings.map((_, place) => Boolean((sides >>> place) & 1));
+  return climb(leaf, siblings, lefts);
+}
+
+/**
+ * Hashes a leaf up to its root.
+ * @param {Bytes} leaf @param {Bytes[]} siblings @param {boolean[]} lefts Which are on the left.
+ */
+async function climb(leaf, siblings, lefts) {
   let digest = await merkleRoot([leaf]);
   for (const [place, sibling] of siblings.entries()) {
-    const pair = (sides >>> place) & 1 ? [sibling, digest] : [digest, sibling];
+    const pair = lefts[place] ? [sibling, digest] : [digest, sibling];
     digest = await sha256(concat([1], ...pair));
   }
   return digest;
