@@ -114,6 +114,7 @@ ARGUMENTS = {
     "consortium parameters propose": ["term_blocks=5"],
     "consortium rules activate": ["1"],
     "consortium rules cancel": ["2"],
+    "chain history": ["1", "--checkpoint", "event.json", "-o", "output"],
     "careplan propose": [PLAN, "--patient", ID],
     "careplan revise": [LONG_ID, PLAN],
     "quorum sign": ["statement.json", "--gone", "hospital-b"],

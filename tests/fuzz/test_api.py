@@ -211,6 +211,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
         "category": [key.name.category.hex()],
         "author": [service.author.hex()],
         "block": ["latest", "0", "1"],
+        "height": ["0", "1"],
         "key": [PRINCIPAL.key(patient.principal).hex()],
         "hash": [put.hashes[0].hex(), note.hex()],
     }

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from client.genesis_file import MemberList, load_members
 from chain.merkle import MerkleTree
+from client.genesis_file import MemberList, load_members
 from client.verifier import NotVerified, verify_receipt
 from node.assembly import assemble
 from node.backend import NotReady

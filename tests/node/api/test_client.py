@@ -2,6 +2,8 @@
 
 import pytest
 
+from chain.keys import SigningKey
+from chain.readiness import Readiness, sign_readiness
 from chain.receipt import RECEIPT, verify_receipt
 from client import endpoints
 from client.api import Client, connect
@@ -14,7 +16,9 @@ from client.wallets.wallet import card
 from ledger.ids import organization_owner
 from ledger.schema.care import CarePlanRespond, GoalReport
 from ledger.schema.identity import PRINCIPAL
+from simulator.consortium import announce_action
 from tests.node.api.conftest import Node
+from tests.node.api.solo import ME
 
 
 async def use_every_call(node: Node, api: Client) -> None:
@@ -156,3 +160,24 @@ async def test_client_error_has_code_and_field(node: Node) -> None:
             await api.submit(b"\x01noise")
     assert caught.value.status == 400
     assert caught.value.code.startswith("codec.")
+
+
+async def test_receipt_can_start_its_lineage_at_a_checkpoint(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.clock.follow_real_time()
+    solo, wallet, checkpoints = node.solo, node.cast.administrator, []
+    async with connect(node.runner.url, (wallet.principal, wallet.signing_key)) as api:
+        for height in range(3):
+            key, builder = SigningKey(bytes([height]) * 32), node.transactions.builder(wallet)
+            readiness = Readiness(ME, key.public, height, solo.clock.now_ms, 1)
+            ready = sign_readiness(readiness, key, solo.genesis.hash)
+            builder.add(announce_action(ready, solo.genesis.hash))
+            built = node.transactions.finish(builder)
+            assert (await solo.committed_now(built)).ok
+            monkeypatch.setattr(solo.consortium, "validator", key)
+            checkpoints.append((await api.member_list(solo.genesis, *checkpoints[:1])).checkpoint)
+        for checkpoint, steps in zip(checkpoints, (2, 1, 0), strict=True):
+            receipt = RECEIPT.decode(await api.receipt(built.id, checkpoint))
+            assert len(receipt.lineage) == steps
+            assert verify_receipt(receipt, solo.genesis, checkpoint=checkpoint).height == 3

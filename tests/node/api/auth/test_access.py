@@ -84,6 +84,7 @@ ALLOWED = {
     "listPendingErasures": UNRESTRICTED | {"auditor"},
     "listActiveHolds": UNRESTRICTED | {"auditor"},
     "getGenesis": STAFF,
+    "getHistoryProof": STAFF,
     "listOpenDisputes": {"auditor"},
     "listStaffAccesses": {"auditor"},
     "getVerdict": STAFF,
