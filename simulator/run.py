@@ -42,8 +42,6 @@ STATUS_S: Final = 4.0
 """How long to wait for every node to announce its latest block in a heartbeat."""
 CLEANUP_S: Final = 0.1
 """The time that a canceled task may take to clean up, for example to close a file."""
-LOST_QUORUM_SHARE: Final = 0.2
-"""The fraction of seeds that end with the loss of a quorum and its recovery."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
 
 
@@ -161,7 +159,8 @@ def _run(simulation: Simulation, profile: FaultProfile, views: DecisionViews) ->
     core = heal_core(simulation)
     require_liveness(simulation, core, views)
     require_convergence(simulation)
-    draw_quorum_recovery(simulation)
+    if profile.loses_quorum:
+        require_quorum_recovery(simulation)
     require_clean_shutdown(simulation)
 
 
@@ -459,17 +458,13 @@ def _all_above(simulation: Simulation, names: list[str], height: int) -> bool:
     return all(simulation.height(name) > height for name in names)
 
 
-def draw_quorum_recovery(simulation: Simulation) -> None:
-    """For some seeds, runs `require_quorum_recovery`, unless half of the validators is a quorum."""
-    validators = simulation.validators.current
-    is_drawn = simulation.streams["lost quorum"].random() < LOST_QUORUM_SHARE
-    if is_drawn and validators.half < validators.quorum:
-        require_quorum_recovery(simulation)
-
-
 def require_quorum_recovery(simulation: Simulation) -> None:
     """Declares up to half of a healthy network's validators gone, by mistake. After the recovery,
-    all honest nodes must commit again, and have every acknowledged transaction."""
+    all honest nodes must commit again, and have every acknowledged transaction. Does nothing with
+    one or three validators, since any survivors that could sign would still be a quorum."""
+    validators = simulation.validators.current
+    if validators.half >= validators.quorum:
+        return
     honest = honest_known_nodes(simulation)
     recovery = LostQuorum(simulation, honest)
     if not recovery.run():

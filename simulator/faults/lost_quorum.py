@@ -106,8 +106,8 @@ class LostQuorum:
     def _return(self) -> None:
         """Runs the lost validators for a while, until their operators are told to stop them."""
         self._start([name for name in self._gone if name in self._honest])
-        if self._simulation.running:
-            self._simulation.submit()
+        if running := self._simulation.running:
+            self._simulation.submit(self._rng.choice(running))
         self._simulation.advance(self._rng.uniform(1, 2 * SETTLE_S))
         self._stop(self._gone)
         self._simulation.advance(SETTLE_S)

@@ -30,6 +30,7 @@ COPYCAT: Final = "copycat"
 COPYCAT_SHARE: Final = 0.25
 """Among runs with room for a faulty member, the fraction whose first primary is a copycat."""
 _ON_ANY_MEMBER: Final = tuple(each for each in ADVERSARIES if each != COPYCAT)
+LOST_QUORUM_SHARE: Final = 0.2
 OUTAGES_SHARE: Final = 0.25
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
@@ -73,6 +74,8 @@ class FaultProfile:
     """Bursts of transactions per minute, each sent to a single node."""
     outages: float = 0.0
     """Losses of quorum per minute. Each begins during the vote on a block and can last days."""
+    loses_quorum: bool = False
+    """Whether the run ends with a loss of quorum that a recovery statement resolves."""
 
 
 def draw(seed: int) -> FaultProfile:
@@ -105,6 +108,7 @@ def draw(seed: int) -> FaultProfile:
     _draw_load(profile, streams["load"])
     _draw_added_adversaries(profile, streams["choosers"])
     _draw_copycat(profile, streams["copycat"])
+    profile.loses_quorum = streams["lost quorum"].random() < LOST_QUORUM_SHARE
     return profile
 
 

@@ -22,12 +22,12 @@ from simulator.run import (
     DecisionViews,
     Outcome,
     conclude,
-    draw_quorum_recovery,
     heal_core,
     honest_known_nodes,
     require_clean_shutdown,
     require_convergence,
     require_liveness,
+    require_quorum_recovery,
 )
 from simulator.runtime.filters import Filter
 from simulator.runtime.machine import Committed, Machine
@@ -179,11 +179,12 @@ def _check_expectations(simulation: Simulation, scenario: Scenario, views: Decis
     for name, value in expected.items():
         if name in facts and not facts[name][0](value):
             raise Violation("expectation", "", lowest, f"{name} = {value}: {facts[name][1]}")
-    if expected.get("live"):
+    if expected.get("live") or expected.get("quorum_recovery"):
         core = heal_core(simulation)
         require_liveness(simulation, core, views)
         require_convergence(simulation)
-        draw_quorum_recovery(simulation)
+        if expected.get("quorum_recovery"):
+            require_quorum_recovery(simulation)
         require_clean_shutdown(simulation)
 
 

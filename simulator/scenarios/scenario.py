@@ -144,6 +144,7 @@ _EXPECTED: Final[dict[str, type | tuple[type, ...]]] = {
     "validators": list,
     "changes_decided": bool,
     "live": bool,
+    "quorum_recovery": bool,
     "violation": str,
 }
 INVARIANT_NAMES: Final = (
@@ -158,7 +159,15 @@ _TOP: Final = {
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
 """Maps a scenario action to the action that must precede it on the same node."""
-_NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
+_NOT_RATES: Final = {
+    "n",
+    "standbys",
+    "chaos_s",
+    "conditions",
+    "byzantine",
+    "disk_failures",
+    "loses_quorum",
+}
 """The fault profile's fields that a scenario file cannot set as numbers in its `[swarm]` table."""
 RATE_MAX: Final = 100_000
 DRIFT_PPM_MAX: Final = 100_000

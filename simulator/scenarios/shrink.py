@@ -65,9 +65,9 @@ def scenario_for_seed(seed: int) -> Scenario:
         conditions=profile.conditions,
         byzantine=profile.byzantine,
         events=(),
-        expectations={"live": True},
+        expectations={"quorum_recovery" if profile.loses_quorum else "live": True},
         seed=seed,
-        swarm=profile,
+        swarm=replace(profile, loses_quorum=False),
         standbys=profile.standbys,
     )
 

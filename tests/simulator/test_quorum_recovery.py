@@ -23,6 +23,11 @@ def test_mistaken_recovery_leaves_one_chain(n: int) -> None:
 
 def test_fork_is_found_if_signers_forget_their_seals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simulator.faults.lost_quorum.record_seal", lambda *_: None)
-    with pytest.raises(Violation, match=r"S1 .* the node committed \w+, but"):  # noqa: PT012
-        for seed in range(20):
+    for seed in range(20):
+        try:
             recover(6, seed)
+        except Violation as violation:
+            # If all signers have followed the old validators, none can install the statement.
+            if violation.invariant == "S1" and "the node committed" in violation.description:
+                return
+    pytest.fail("no two nodes committed different blocks")
