@@ -14,10 +14,12 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from chain.codec import Codec
+from chain.ownership import owned
 from chain.receipt import RECEIPT, verify_receipt
 from client.errors import ApiError
 from client.genesis_file import load_genesis
 from client.transport import Request
+from ledger.ids import organization_owner
 from ledger.schema.consortium import ProposalOpen, ProposalVote
 from ledger.schema.identity import PRINCIPAL, PrincipalEnroll
 from testnet.plan import free_ports
@@ -48,10 +50,12 @@ class WardEnroll(PrincipalEnroll, frozen=True, tag="principal.enroll"):
 
 def additions() -> tuple[WardEnroll, ProposalOpen, ProposalOpen, BulletinPost]:
     """Returns actions that use the next version's field, parameter, role and action."""
+    parameter = change("bulletins", bulletins_max=5)
+    role = joining("biobank", card_of("biobank", "biobank"))
     return (
         WardEnroll(*astuple(enrollment()), 7),
-        change("bulletins", bulletins_max=5),
-        joining("biobank", card_of("biobank", "biobank")),
+        replace(parameter, proposal=owned(parameter.proposal, organization_owner(B))),
+        replace(role, proposal=owned(role.proposal, organization_owner(B))),
         BulletinPost(bytes(32)),
     )
 
@@ -213,6 +217,7 @@ async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
                     await consortium.submit(name, B, action)
                 error = caught.value
                 rejections.append((error.status, error.code, error.field, str(error)))
+            assert error.code in {"codec.wrong_type", "parameters.not_changeable"}
             assert rejections[0] == rejections[1], "both versions must return the same error"
 
 
