@@ -173,7 +173,7 @@ async def get_receipt(call: Call) -> web.Response:
     """Returns the receipt that proves that a transaction was committed."""
     transaction_id: bytes = call.arguments["id"]
     raw = await call.backend.receipt(transaction_id)
-    if raw is None or not await call.backend.in_thread(lambda: _may_see_receipt(call, raw)):
+    if raw is None or not await call.backend.in_thread(partial(_may_see_receipt, call, raw)):
         raise not_found("receipt", "path.id")
     if since := call.arguments["since"]:
         raw = await call.backend.in_thread(partial(_shortened, raw, since))
