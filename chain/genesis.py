@@ -40,8 +40,6 @@ from chain.validators import Validator, ValidatorSet
 
 GENESIS_BYTES_MAX: Final = 4 << 20
 MEMBERS_MAX: Final = 1_000
-BUCKET_ENTRIES: Final = 128
-"""The target number of entries per bucket. Up to this size, rehashing a bucket is cheap."""
 Positive = Annotated[int, Meta(ge=1, le=2**53)]
 Switch = Annotated[int, Meta(ge=0, le=1)]
 
@@ -49,8 +47,7 @@ Switch = Annotated[int, Meta(ge=0, le=1)]
 class Parameters(Record, frozen=True, array_like=False):
     """The consortium's limits and timeouts. `PARAMETER_RANGES` lists those open to a vote.
 
-    `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
-    members activate new rules.
+    `rules_version` changes only when the members activate new rules.
 
     The encoding names only the values that differ from these defaults, so a new parameter changes
     neither the genesis hash nor the state.
@@ -69,7 +66,6 @@ class Parameters(Record, frozen=True, array_like=False):
     block_weight_max: Unsigned = 2_048
     key_overlap_ms_max: Unsigned = 2_592_000_000
     term_blocks: Unsigned = 1_000
-    state_buckets: Positive = 65_536
     timeout_base_ms: Unsigned = 1_000
     timeout_ms_max: Unsigned = 30_000
     idle_timeout_ms: Unsigned = 5_000
@@ -209,18 +205,9 @@ GENESIS: Final = Codec[Genesis](Genesis, name="genesis", bytes_max=GENESIS_BYTES
 MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
 
 
-def buckets_for(entries: int) -> int:
-    """Returns the number of buckets for a state of `entries` entries: the smallest of 16⁴, 16⁵ and
-    16⁶ that averages at most 128 entries per bucket, or 16⁶ if none does."""
-    return next((16**power for power in (4, 5) if entries <= BUCKET_ENTRIES * 16**power), 16**6)
-
-
 def check_genesis(genesis: Genesis) -> None:
     """Raises `InvalidMessage` naming the bad field unless a network can start from `genesis`."""
     parameters = genesis.parameters
-    buckets = parameters.state_buckets
-    if buckets > 16**6 or buckets & (buckets - 1) or (buckets.bit_length() - 1) % 4:
-        raise InvalidMessage("genesis.buckets", "parameters.state_buckets", "must be a power of 16")
     check_parameters(parameters)
     ids = [member.id for member in genesis.members]
     if ids != sorted(set(ids)):

@@ -1,9 +1,10 @@
 """Proofs that a key has a given value in the state, or is absent.
 
-The state is a Merkle tree over hash buckets. The leading bits of SHA-256(key) select the bucket. A
-bucket is a sorted list of pairs, each a 32-byte key hash and a 32-byte value hash. It hashes to
-SHA-256(0x00 ‖ pairs). An inner node has 16 children and hashes to SHA-256(0x01 ‖ their digests). A
-proof contains the whole bucket, so it can also prove absence.
+The state is a Merkle trie of pairs, each the SHA-256 hash of a key and that of its value. A node
+with at most 128 pairs is a bucket, and hashes to SHA-256(0x00 ‖ the sorted pairs). Any other node
+is a branch, which divides its pairs among 16 children by the next hexadecimal digit of the key's
+hash, and hashes to SHA-256(0x01 ‖ their digests). So the root depends only on the entries. A proof
+contains the whole bucket, so it can also prove absence.
 """
 
 from hashlib import sha256
@@ -15,11 +16,14 @@ from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 
 ARITY: Final = 16
-ARITY_BITS: Final = 4
 DIGEST_BYTES: Final = 32
 PAIR_BYTES: Final = 64
-LEVELS_MAX: Final = 6
-BUCKET_BYTES_MAX: Final = 1 << 20
+LEVELS_MAX: Final = 2 * DIGEST_BYTES
+"""Each level takes one digit of a key's hash, so no choice of keys makes the tree deeper."""
+BUCKET_ENTRIES_MAX: Final = 128
+BUCKET_BYTES_MAX: Final = BUCKET_ENTRIES_MAX * PAIR_BYTES
+BUCKET_TAG: Final = b"\0"
+BRANCH_TAG: Final = b"\1"
 
 _Siblings = Annotated[
     bytes,
@@ -36,14 +40,13 @@ class StateProof(Record, frozen=True):
 
 
 STATE_PROOF: Final = Codec[StateProof](
-    StateProof, name="state_proof", bytes_max=BUCKET_BYTES_MAX + 4_096
+    StateProof, name="state_proof", bytes_max=BUCKET_BYTES_MAX + LEVELS_MAX * ARITY * DIGEST_BYTES
 )
 
 
-def bucket_index(key_digest: bytes, levels: int) -> int:
-    """Returns the index of the bucket for the state key whose SHA-256 hash is `key_digest`.
-    `levels` is the number of levels that the state tree has above its buckets."""
-    return int.from_bytes(key_digest[:4], "big") >> (32 - ARITY_BITS * levels)
+def path_of(key: bytes) -> list[int]:
+    """Returns the index of the child that leads to a state key at each level, from the root."""
+    return [int(digit, ARITY) for digit in sha256(key).hexdigest()]
 
 
 def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | None:
@@ -54,12 +57,10 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
     key_digest = sha256(key).digest()
     levels = len(proof.siblings)
     pairs = _pairs(proof.bucket, key_digest, levels)
-    digest = sha256(b"\0" + proof.bucket).digest()
-    index = bucket_index(key_digest, levels)
-    for siblings in proof.siblings:
-        offset = index % ARITY * DIGEST_BYTES
-        digest = sha256(b"\1" + siblings[:offset] + digest + siblings[offset:]).digest()
-        index //= ARITY
+    digest = sha256(BUCKET_TAG + proof.bucket).digest()
+    for siblings, index in zip(proof.siblings, reversed(path_of(key)[:levels]), strict=True):
+        offset = index * DIGEST_BYTES
+        digest = sha256(BRANCH_TAG + siblings[:offset] + digest + siblings[offset:]).digest()
     if digest != root:
         raise InvalidMessage(
             "state_proof.wrong_root", "siblings", "the proof does not lead to the state root"
@@ -71,15 +72,15 @@ def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
     """Parses a state bucket into (key digest, value digest) pairs.
 
     So that a forged state tree cannot hide a key, the pairs must be complete and sorted, and must
-    belong in the same bucket as `key_digest` in a tree with `levels` levels.
+    belong in the same bucket as `key_digest`, which is `levels` levels below the root.
     """
     if len(bucket) % PAIR_BYTES:
         raise InvalidMessage("state_proof.pairs", "bucket", "the last key-value pair is incomplete")
     digests = [bucket[i : i + DIGEST_BYTES] for i in range(0, len(bucket), PAIR_BYTES)]
     if any(digests[i] >= digests[i + 1] for i in range(len(digests) - 1)):
         raise InvalidMessage("state_proof.pairs", "bucket", "the key-value pairs are not sorted")
-    index = bucket_index(key_digest, levels)
-    if any(bucket_index(digest, levels) != index for digest in digests):
+    prefix = key_digest.hex()[:levels]
+    if not all(digest.hex().startswith(prefix) for digest in digests):
         raise InvalidMessage("state_proof.pairs", "bucket", "a key belongs in another bucket")
     values = range(DIGEST_BYTES, len(bucket), PAIR_BYTES)
     return {digest: bucket[i : i + DIGEST_BYTES] for digest, i in zip(digests, values, strict=True)}

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from chain.block import Header
-from chain.genesis import BUCKET_ENTRIES
 from consensus.replica import Replica
 from ledger.queries import organization
 from ledger.state import decoded
@@ -29,7 +28,7 @@ from node.health.condition import (
 from node.health.metrics import Metrics
 from node.health.observations import Observations
 from node.health.warnings import NodeWarning
-from node.operator.software import LARGE_STATE, warnings_of
+from node.operator.software import warnings_of
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -146,8 +145,6 @@ class Health:
     def _chain_warnings(self) -> Iterator[NodeWarning]:
         active, peers = self._active(), self._mesh.peers()
         yield from warnings_of(active.software, self._genesis_hash, active.activation, peers)
-        if self._store.state_entries() > 2 * BUCKET_ENTRIES * active.parameters.state_buckets:
-            yield LARGE_STATE
         replica = self._replica()
         lacks_key = replica.me in replica.tip.validators and not replica.can_sign
         if lacks_key and not self._keeps_all and not self.is_behind():

@@ -14,13 +14,14 @@ from chain.block import ZERO_HASH, Header, result_tree
 from chain.errors import InvalidMessage
 from chain.merkle import MerkleTree
 from chain.transaction import SIGNED
-from storage.bucket_files import CYCLE_CHANGES, BucketFolder
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
 from storage.leveldb import BLOCK_CACHE_BYTES, Compression, LevelKeyValues
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import Disk, KeyValues
-from storage.store import BUCKETS_DEFAULT, LedgerStore
+from storage.segments import Segments
+from storage.state import JOURNAL_CHANGES
+from storage.store import LedgerStore
 
 CHECKED_BLOCKS_DEFAULT: Final = 1_000
 """How many recent headers have their hash links checked at startup."""
@@ -35,17 +36,15 @@ def mark_path(directory: Path) -> Path:
 
 def create_store(
     directory: Path,
-    buckets: int = BUCKETS_DEFAULT,
     *,
     compression: Compression = None,
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
 ) -> LedgerStore:
-    """Creates a ledger store and the file that records its highest block, or raises `StoreExists`.
-    `buckets` is the number of buckets in the state tree."""
+    """Creates a ledger store and its high-water mark, or raises `StoreExists`."""
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
-        return create_over(pairs, directory, buckets, disk or RealDisk())
+        return create_over(pairs, directory, disk or RealDisk())
     except BaseException:
         pairs.close()
         raise
@@ -54,18 +53,16 @@ def create_store(
 def create_over(
     pairs: KeyValues,
     directory: Path,
-    buckets: int,
     disk: Disk,
     *,
-    cycle_changes: int = CYCLE_CHANGES,
+    journal_changes: int = JOURNAL_CHANGES,
 ) -> LedgerStore:
     """Works like `create_store`, but on the key-value database `pairs`, which is already open.
-    Writing a bucket file is spread over at least `cycle_changes` state changes."""
+    The state tree is saved after every `journal_changes` state changes."""
     path = mark_path(directory)
     disk.remove(path)
     mark = HighWaterMark.create(disk, path, Mark(0, ZERO_HASH))
-    folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)
-    return LedgerStore.create(pairs, buckets, mark, folder)
+    return LedgerStore.create(pairs, mark, Segments(disk, directory), journal_changes)
 
 
 def open_store(
@@ -76,12 +73,12 @@ def open_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
     blocks: int = CHECKED_BLOCKS_DEFAULT,
-    use_digests: bool = True,
+    quick: bool = True,
 ) -> LedgerStore:
     """Opens and checks a store for the network `genesis_hash`. Raises `StoreProblem` on failure.
 
-    `blocks` is the number of recent headers to check. With `use_digests`, the saved hashes of the
-    state tree's buckets are reused; otherwise, every bucket is read and hashed.
+    `blocks` is the number of recent headers to check. With `quick`, the nodes of a large state
+    tree are verified only when they are used.
     """
     pairs = LevelKeyValues.open(directory, compression, cache_bytes)
     try:
@@ -91,7 +88,7 @@ def open_store(
             genesis_hash,
             disk or RealDisk(),
             blocks=blocks,
-            use_digests=use_digests,
+            quick=quick,
         )
     except BaseException:
         pairs.close()
@@ -105,16 +102,15 @@ def open_over(
     disk: Disk,
     *,
     blocks: int = CHECKED_BLOCKS_DEFAULT,
-    cycle_changes: int = CYCLE_CHANGES,
-    use_digests: bool = False,
+    journal_changes: int = JOURNAL_CHANGES,
+    quick: bool = False,
 ) -> LedgerStore:
     """Works like `open_store`, but on the key-value database `pairs`, which is already open.
-    Writing a bucket file is spread over at least `cycle_changes` state changes."""
+    The state tree is saved after every `journal_changes` state changes."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
-        folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)
         store = LedgerStore.open(
-            pairs, mark, folder, folder.saved_digests() if use_digests else b""
+            pairs, mark, Segments(disk, directory), journal_changes, quick=quick
         )
         check_store(store, genesis_hash, blocks)
     except InvalidMessage as error:

@@ -2,13 +2,12 @@
 
 from typing import Final
 
-FORMAT_VERSION: Final = 9
+FORMAT_VERSION: Final = 10
 """The format version that a new store gets. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
-BUCKETS: Final = b"m/buckets"
-BUCKET_FILE: Final = b"m/bucket-file"
-"""The database key for the number of the current bucket file. Absent until one is complete."""
+SAVED_TREE: Final = b"m/tree"
+"""The key for the state tree as it was last saved. It is absent until the first save."""
 TIP: Final = b"m/tip"
 """The database key for the latest block's height. It is the last write of each block."""
 
@@ -34,7 +33,7 @@ EVIDENCE: Final = b"e"
 """The key prefix for evidence of equivocation, by offender, height, view and vote type."""
 STATE: Final = b"s"
 JOURNAL: Final = b"j"
-"""The key prefix for each block's state changes, by height, until a bucket file has them."""
+"""The key prefix for each block's state changes, by height, until the state tree is saved."""
 
 ATTACHMENT: Final = b"a"
 """The key prefix for each attachment's location, by hash. The value is empty if it was erased."""

@@ -68,8 +68,7 @@ class MemoryKeyValues:
         """Does nothing, as there are no files."""
 
 
-def memory_store(buckets: int = 256, pairs: MemoryKeyValues | None = None) -> LedgerStore:
-    """Opens the store in the in-memory database `pairs`. If there is none, creates one with
-    `buckets` state tree buckets."""
+def memory_store(pairs: MemoryKeyValues | None = None) -> LedgerStore:
+    """Opens the store in the in-memory database `pairs`, or creates one if there is none."""
     pairs = MemoryKeyValues() if pairs is None else pairs
-    return LedgerStore.open(pairs) if pairs.get(b"m/format") else LedgerStore.create(pairs, buckets)
+    return LedgerStore.open(pairs) if pairs.get(b"m/format") else LedgerStore.create(pairs)

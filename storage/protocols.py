@@ -173,11 +173,7 @@ class Store(Protocol):
         """Returns the value of `key` at the tip, or its absence, with a proof."""
 
     def state_entries(self) -> int:
-        """Returns the approximate number of state entries, which may omit recently added ones."""
-
-    def save_digests(self) -> None:
-        """Saves the digests of the state tree's buckets, so that the next start need not compute
-        them. Any thread may call this. Raises `OSError`."""
+        """Returns the number of entries in the state."""
 
     def close(self) -> None:
         """Closes the files, so that another process can open them. Do not use the store again."""

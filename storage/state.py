@@ -1,174 +1,175 @@
-"""The state's Merkle tree. Inner nodes are in memory; `storage.buckets` stores the buckets.
+"""The state tree of a store, and how it survives a crash (ADR 0065).
 
-Only the paths that a block changes are recomputed. `chain.state_proof` defines the hashing.
+Most blocks change the tree only in memory, and add their changes to a *journal* in the database.
+When the journal is full, a block *saves* the tree instead: it appends the changed nodes to the log
+and syncs them. The block's own batch then records the saved tree and deletes the journal.
+
+Invariant: the saved tree and the journal add up to the state at the tip. A crash before the batch
+leaves only bytes that nothing refers to, and the next save overwrites them.
+
+Each save also continues a *sweep*, which moves the nodes that are still in use out of the older
+segments. When the sweep has visited the whole tree, those segments are deleted.
 """
 
-from collections.abc import Iterable, Mapping
-from hashlib import sha256
-from typing import Final, Protocol
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
-from chain.state_proof import (
-    ARITY,
-    ARITY_BITS,
-    DIGEST_BYTES,
-    LEVELS_MAX,
-    StateProof,
-    bucket_index,
-)
-from storage.buckets import Pairs, by_bucket, pairs_of
+from chain.codec import Codec, Record
+from chain.state_proof import PAIR_BYTES, StateProof
+from storage import keyspace
+from storage.blocks import Changes
 from storage.errors import StoreDamaged
+from storage.protocols import KeyValueReader
+from storage.segments import Segments
+from storage.trie import EMPTY_DIGEST, Node, Sweep, Trie, Writer, changes_of, last_changes
 
-_EMPTY_BUCKET: Final = sha256(b"\0").digest()
-_INNER: Final = b"\1"
-_CHILDREN: Final = [
-    slice(len(_INNER) + position * DIGEST_BYTES, len(_INNER) + (position + 1) * DIGEST_BYTES)
-    for position in range(ARITY)
-]
-"""The byte range of each child's digest within an inner node of the state tree."""
-
-Digests = list[tuple[int, bytes]]
-Nodes = dict[int, bytearray]
-"""The inner nodes of one level of the state tree, by index. Each is a byte that marks it as an
-inner node, followed by its children's digests. Nodes are replaced, never modified."""
-
-
-class BucketReader(Protocol):
-    def after(self, index: int, changes: Pairs) -> bytes:
-        """Returns the bucket at `index` with `changes` applied."""
+JOURNAL_CHANGES: Final = 16_384
+"""The block that would bring the journal to this many state changes saves the tree instead."""
+RESIDENT_ENTRIES_MAX: Final = 3 << 19
+"""Up to this many entries (96 MiB), buckets stay in memory once they are written."""
+_LARGE_TREE_WEIGHT: Final = 4
+"""A change to a larger tree rewrites more bytes, so it counts as this many in the journal."""
+SEGMENT_BYTES: Final = 1 << 30
+"""A save starts a new segment if the last one has reached this size."""
 
 
+class SavedTree(Record, frozen=True):
+    """The tree as it was last saved: its root's digest and address, its number of entries, and the
+    bounds of the log. The current sweep began when the log ended at position `floor`, and continues
+    at the path `cursor`."""
+
+    root: bytes
+    address: int
+    entries: int
+    bounds: tuple[int, ...]
+    floor: int
+    cursor: bytes
+
+
+SAVED_TREE: Final = Codec[SavedTree](SavedTree, name="saved_tree", bytes_max=1 << 20)
+_NEVER_SAVED: Final = SavedTree(EMPTY_DIGEST, 0, 0, (0,), 0, b"")
+
+
+@dataclass(slots=True)
 class StagedTree:
     """An update to the state tree that is computed but not applied yet. It can be applied only
-    while the tree's root is still `base`.
+    while the tree is still the one with the root node `base`."""
 
-    `changes` are the changed entries by bucket, and `levels` the changed nodes from the bottom up.
-    """
+    base: Node
+    writes: Mapping[bytes, bytes | None]
+    changes: bytes
+    node: Node
+    root: bytes
+    entries: int
 
-    __slots__ = ("base", "changes", "levels", "root", "writes")
 
-    def __init__(
-        self,
-        base: bytes,
-        writes: Mapping[bytes, bytes | None],
-        changes: Mapping[int, Pairs],
-        levels: list[Nodes],
-        root: bytes,
-    ) -> None:
-        self.base = base
-        self.writes = writes
-        self.changes = changes
-        self.levels = levels
-        self.root = root
+class Step(NamedTuple):
+    """The database writes that store a staged update, and the tree's root node after them. `saved`
+    is None if the update goes to the journal."""
+
+    batch: Changes
+    node: Node
+    saved: SavedTree | None
 
 
 class StateTree:
-    """The inner nodes of the state tree (2.7 MiB for 65,536 buckets)."""
+    """The state tree at the tip. One thread calls `step` and `apply`. Other threads may read and
+    stage during `step`, but not during `apply`, which lets the next step delete segments."""
 
-    def __init__(self, buckets: int) -> None:
-        """Creates an empty tree. `buckets` must be a power of 16, at most 16^6."""
-        self._levels_above = (buckets.bit_length() - 1) // ARITY_BITS
-        if buckets != ARITY**self._levels_above or self._levels_above > LEVELS_MAX:
-            raise ValueError("the number of buckets must be a power of 16, at most 16^6")
-        self._levels: list[Nodes] = []
-        self._root = _EMPTY_BUCKET
-        for height in reversed(range(self._levels_above)):
-            empty = bytearray(_INNER + self._root * ARITY)
-            self._levels.append(dict.fromkeys(range(ARITY**height), empty))
-            self._root = sha256(empty).digest()
+    def __init__(
+        self,
+        pairs: KeyValueReader,
+        log: Segments | None = None,
+        journal_changes: int = JOURNAL_CHANGES,
+    ) -> None:
+        """Opens the tree of the database `pairs`, or raises `StoreDamaged`. Without a `log`, as in
+        an in-memory store, all changes stay in the journal."""
+        self.journal_changes = journal_changes
+        self._log = log
+        self._trie = Trie(log)
+        raw = pairs.get(keyspace.SAVED_TREE)
+        self._saved = saved = _NEVER_SAVED if raw is None else SAVED_TREE.decode(raw)
+        if log is not None:
+            log.open(saved.bounds)
+        self._node: Node = saved.address
+        self.root, self.entries = saved.root, saved.entries
+        journal = dict(pairs.scan(keyspace.JOURNAL, keyspace.after_prefix(keyspace.JOURNAL)))
+        for key, changes in journal.items():
+            if len(changes) % PAIR_BYTES:
+                cause = f"the journal of block {keyspace.height_in(key)} is truncated"
+                raise StoreDamaged("store.journal_damaged", cause)
+        self._journal_keys = list(journal)
+        self._journal_bytes = sum(map(len, journal.values()))
+        replayed = self.stage_hashed(last_changes(b"".join(journal.values())))
+        self._node, self.root, self.entries = replayed.node, replayed.root, replayed.entries
 
-    @property
-    def root(self) -> bytes:
-        return self._root
+    def buckets(self) -> Iterator[bytes]:
+        """Yields all buckets, and so verifies every node. Raises `StoreDamaged`."""
+        return self._trie.buckets(self._node, self.root)
 
-    def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Hashes stored (index, bucket) pairs into the tree."""
-        digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
-        self._apply(*self._propagate(digests, self._levels))
+    def prove(self, key: bytes) -> StateProof:
+        return self._trie.prove(self._node, self.root, key)
 
-    def lowest_nodes(self) -> list[bytearray]:
-        """Returns the state tree's lowest inner nodes, which contain the buckets' hashes, in order.
-        The caller must not modify them."""
-        return list(self._levels[0].values()) if self._levels else []
+    def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedTree:
+        """Computes the effect of `writes` (None deletes) without changing the tree."""
+        staged = self.stage_hashed(changes_of(writes))
+        staged.writes = writes
+        return staged
 
-    def load_nodes(self, raw: bytes) -> None:
-        """Fills an empty state tree from `raw`, the concatenated nodes of its lowest inner level,
-        so that no bucket has to be hashed. Ignores `raw` if it has the wrong size. The caller must
-        verify the resulting root."""
-        size = _CHILDREN[-1].stop
-        if not self._levels or len(raw) != size * len(self._levels[0]):
-            return
-        lowest = self._levels[0]
-        for index, empty in lowest.items():
-            node = raw[index * size : (index + 1) * size]
-            lowest[index] = empty if node == empty else bytearray(node)
-        digests = [(index, sha256(node).digest()) for index, node in lowest.items()]
-        changed, root = self._propagate(digests, self._levels[1:])
-        self._apply([{}, *changed], root)
+    def stage_hashed(self, changes: list[bytes]) -> StagedTree:
+        """Works like `stage`, for writes in the form that `storage.trie.changes_of` returns."""
+        node, root, gained = self._trie.update(self._trie.load(self._node, self.root), changes)
+        return StagedTree(self._node, {}, b"".join(changes), node, root, self.entries + gained)
 
-    def stage(self, stored: BucketReader, writes: Mapping[bytes, bytes | None]) -> StagedTree:
-        """Computes the effect of `writes` on the `stored` buckets without changing the tree."""
-        # Read the root first: if the tip moves while buckets are read, `apply` rejects the result.
-        base = self.root
-        changes = by_bucket(pairs_of(writes), ARITY**self._levels_above)
-        after = stored.after
-        digests = [
-            (index, sha256(b"\0" + after(index, each)).digest()) for index, each in changes.items()
-        ]
-        return StagedTree(base, writes, changes, *self._propagate(digests, self._levels))
+    def step(self, height: int, staged: StagedTree) -> Step:
+        """Returns the database writes that store `staged` with block `height`, after saving the
+        tree if that is due. Readers see no change, so it can be retried after an `OSError`."""
+        # An equal root is not enough: an earlier tree may refer to segments that are gone.
+        assert staged.base is self._node, "staged for an earlier block"
+        if not staged.changes:
+            return Step([], self._node, None)
+        waiting = (self._journal_bytes + len(staged.changes)) // PAIR_BYTES
+        if staged.entries > RESIDENT_ENTRIES_MAX:
+            waiting *= _LARGE_TREE_WEIGHT
+        if self._log is not None and waiting >= self.journal_changes:
+            return self._save(self._log, staged)
+        key = keyspace.at_height(keyspace.JOURNAL, height)
+        return Step([(key, staged.changes)], staged.node, None)
 
-    def apply(self, staged: StagedTree) -> None:
-        """Applies an update computed by `stage`. Its bucket changes must already be stored."""
-        assert staged.base == self.root, "the update was staged on a different state"
-        self._apply(staged.levels, staged.root)
+    def apply(self, staged: StagedTree, step: Step) -> None:
+        """Makes `staged` the current tree. The batch of its `step` must already be durable."""
+        self._node, self.root, self.entries = step.node, staged.root, staged.entries
+        if step.saved is None:
+            self._journal_keys += [key for key, _ in step.batch]
+            self._journal_bytes += len(staged.changes)
+        else:
+            self._saved, self._journal_keys, self._journal_bytes = step.saved, [], 0
 
-    def prove(self, bucket: bytes, key_digest: bytes) -> StateProof:
-        """Returns the Merkle proof for a state key, given the bucket that contains the key."""
-        index = self.bucket_index(key_digest)
-        if sha256(b"\0" + bucket).digest() != self._bucket_digest(index):
-            raise StoreDamaged(
-                "store.bucket_damaged", "a state bucket does not match the state root"
-            )
-        siblings = []
-        for level in self._levels:
-            node, own = level[index // ARITY], _CHILDREN[index % ARITY]
-            siblings.append(bytes(node[len(_INNER) : own.start] + node[own.stop :]))
-            index //= ARITY
-        return StateProof(bucket, tuple(siblings))
+    def close(self) -> None:
+        if self._log is not None:
+            self._log.close()
 
-    def bucket_index(self, key_digest: bytes) -> int:
-        """Returns the index of the bucket that contains a key."""
-        return bucket_index(key_digest, self._levels_above)
-
-    def _bucket_digest(self, index: int) -> bytes:
-        if not self._levels:
-            return self._root
-        return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
-
-    def _propagate(self, digests: Digests, levels: list[Nodes]) -> tuple[list[Nodes], bytes]:
-        """Carries changed hashes up the state tree. `levels` has the inner nodes, lowest level
-        first, and `digests` has the (index, new hash) of each changed node just below them. Returns
-        the changed nodes of each level, and the new root."""
-        changed = []
-        for level in levels:
-            nodes = _parents(level, digests)
-            changed.append(nodes)
-            digests = [(index, sha256(node).digest()) for index, node in nodes.items()]
-        return changed, digests[0][1] if digests else self._root
-
-    def _apply(self, changed: Iterable[Nodes], root: bytes) -> None:
-        for level, nodes in zip(self._levels, changed, strict=True):
-            level.update(nodes)
-        self._root = root
-
-
-def _parents(level: Nodes, children: Digests) -> Nodes:
-    """Returns updated copies of the nodes in `level` that are parents of `children`, the (index,
-    new hash) of each changed node on the level below."""
-    parents: Nodes = {}
-    for index, digest in children:
-        parent = index // ARITY
-        node = parents.get(parent)
-        if node is None:
-            node = parents[parent] = level[parent].copy()
-        node[_CHILDREN[index % ARITY]] = digest
-    return parents
+    def _save(self, log: Segments, staged: StagedTree) -> Step:
+        *starts, end = self._saved.bounds
+        floor = self._saved.floor
+        log.trim(self._saved.bounds)
+        if floor == end or end - starts[-1] >= SEGMENT_BYTES:
+            log.begin(end)
+            starts.append(end)
+        writer = Writer(log, end, keep_buckets=staged.entries <= RESIDENT_ENTRIES_MAX)
+        node, _ = writer.write(staged.node)
+        # Sweeping as much as was written keeps the log within a constant factor of the tree.
+        sweep = Sweep(self._trie, floor, budget=writer.end - end)
+        node, cursor = sweep.visit(node, staged.root, self._saved.cursor)
+        node, address = writer.write(node)
+        log.sync()
+        if not cursor:
+            starts = [start for start in starts if floor <= start < writer.end]
+            floor = writer.end
+        saved = SavedTree(
+            staged.root, address, staged.entries, (*starts, writer.end), floor, cursor
+        )
+        batch: Changes = [(key, None) for key in self._journal_keys]
+        batch.append((keyspace.SAVED_TREE, SAVED_TREE.encode(saved)))
+        return Step(batch, node, saved)

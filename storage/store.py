@@ -7,25 +7,22 @@ lookups of new keys and transaction IDs without a database read.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
+from mmap import MAP_PRIVATE, mmap
 from struct import Struct
 from threading import Lock
 from typing import Final
 
 from chain.block import ZERO_HASH, Block, Header, Result
 from chain.certificate import Certificate
-from chain.state_proof import PAIR_BYTES
+from chain.state_proof import PAIR_BYTES, verify_state_proof
 from chain.transaction import SIGNED
 from storage import formats, keyspace
 from storage.blocks import BlockReader, Changes, block_changes
-from storage.bucket_files import BucketFolder
-from storage.buckets import FINGERPRINT_BYTES, Buckets, find_value
 from storage.errors import StoreDamaged, StoreExists
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import KeyValueReader, KeyValues, Proven, StagedState, StoredTip
-from storage.state import StagedTree, StateTree
-
-BUCKETS_DEFAULT: Final = 65_536
-
+from storage.segments import Segments
+from storage.state import JOURNAL_CHANGES, StagedTree, StateTree
 
 BITS_DEFAULT: Final = 26
 """The default size of each bitmap that tracks recent transaction IDs: 2^26 bits, or 8 MiB. Its
@@ -81,14 +78,11 @@ class RecentIds:
         return False
 
 
-BITS_MAX: Final = 25
-"""The largest size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
+KNOWN_KEYS_BITS: Final = 25
+"""The size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
 false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million."""
 KNOWN_KEYS_MAX: Final = 1 << 24
 """Above this many state entries, the bitmap of existing keys is too full to be worth building."""
-_BITS_PER_BUCKET: Final = 9
-"""The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
-that a small state gets a small bitmap."""
 _PREFIX: Final = Struct(">I")
 """Reads the first four bytes of a state key's hash as a number. That number gives the key's
 position in `KnownKeys`, the bitmap that tracks which keys exist."""
@@ -101,18 +95,14 @@ class KnownKeys:
     """A bitmap of the state keys that may exist, which saves database reads for most absent keys.
     Only one thread may add keys."""
 
-    def __init__(self, bits: int = BITS_MAX) -> None:
+    def __init__(self, bits: int = KNOWN_KEYS_BITS) -> None:
         self._shift = 8 * _PREFIX.size - bits
-        self._map = bytearray(1 << (bits - 3))
-
-    @staticmethod
-    def for_tree(buckets: int) -> "KnownKeys":
-        """Returns an empty bitmap, sized for a state tree of `buckets` buckets (a power of 2)."""
-        return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
+        # Mapped pages take no memory until they are written, which suits a small state.
+        self._map = mmap(-1, 1 << (bits - 3), MAP_PRIVATE)
 
     def assume_all(self) -> None:
         """Makes `may_contain` return True for every state key."""
-        self._map = bytearray(b"\xff") * len(self._map)
+        self._map[:] = b"\xff" * len(self._map)
 
     def add(self, pairs: bytes) -> None:
         """Marks state keys as existing. `pairs` has concatenated (key hash, value hash) pairs."""
@@ -159,7 +149,6 @@ class LedgerStore(BlockReader):
         self,
         pairs: KeyValues,
         tree: StateTree,
-        buckets: Buckets,
         known: KnownKeys,
         mark: HighWaterMark | None = None,
     ) -> None:
@@ -168,7 +157,6 @@ class LedgerStore(BlockReader):
         super().__init__(pairs)
         self._all = pairs
         self._tree = tree
-        self._buckets = buckets
         self._known = known
         self._mark = mark
         self._commit_lock = Lock()
@@ -180,56 +168,43 @@ class LedgerStore(BlockReader):
     @staticmethod
     def create(
         pairs: KeyValues,
-        buckets: int = BUCKETS_DEFAULT,
         mark: HighWaterMark | None = None,
-        folder: BucketFolder | None = None,
+        log: Segments | None = None,
+        journal_changes: int = JOURNAL_CHANGES,
     ) -> "LedgerStore":
-        """Creates a store without blocks in the key-value database `pairs`. `buckets`, a genesis
-        parameter, is the number of state tree buckets. `mark` is the high-water mark. `folder`
-        holds the bucket files, and may be None only for an in-memory store."""
-        tree = StateTree(buckets)
+        """Creates a store without blocks in the key-value database `pairs`. `mark` is the
+        high-water mark. The state tree is saved to `log` after every `journal_changes` state
+        changes. Only an in-memory store has no log."""
         if pairs.get(keyspace.FORMAT) is not None:
             raise StoreExists("store.exists", "the store already exists")
-        pairs.write_batch(
-            [
-                (keyspace.BUCKETS, buckets.to_bytes(4, "big")),
-                (keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION])),
-            ]
-        )
-        return LedgerStore(
-            pairs, tree, Buckets(pairs, buckets, folder), KnownKeys.for_tree(buckets), mark
-        )
+        pairs.write_batch([(keyspace.FORMAT, bytes([keyspace.FORMAT_VERSION]))])
+        return LedgerStore(pairs, StateTree(pairs, log, journal_changes), KnownKeys(), mark)
 
     @staticmethod
     def open(
         pairs: KeyValues,
         mark: HighWaterMark | None = None,
-        folder: BucketFolder | None = None,
-        digests: bytes = b"",
+        log: Segments | None = None,
+        journal_changes: int = JOURNAL_CHANGES,
+        *,
+        quick: bool = False,
     ) -> "LedgerStore":
-        """Opens the store in the database `pairs`, with its high-water `mark` and its `folder` of
-        bucket files. Rebuilds the state tree, reusing the saved bucket hashes in `digests` unless
-        they are stale or damaged. Checking the opened store is left to `storage.integrity`."""
+        """Opens the store in the database `pairs`, with the arguments of `create`. Reads the whole
+        state tree, unless `quick` is set and the tree has more than `KNOWN_KEYS_MAX` entries.
+        Checking the opened store is left to `storage.integrity`."""
         version = pairs.get(keyspace.FORMAT)
-        buckets = pairs.get(keyspace.BUCKETS)
-        if version is None or buckets is None:
+        if version is None:
             raise StoreDamaged("store.format_lost", "the format version is missing")
         formats.check_format(version[0])
         if pairs.get(keyspace.TIP) is not None and pairs.get(keyspace.TRANSACTIONS_COUNT) is None:
             raise StoreDamaged("store.count_lost", "the transaction count is missing")
-        count = int.from_bytes(buckets, "big")
-        stored, known = Buckets(pairs, count, folder), KnownKeys.for_tree(count)
-        stored.load()
-        tree = _saved_tree(stored, count, digests, LedgerStore._read_tip(pairs))
-        if tree is None:
-            tree = StateTree(count)
-            tree.load(stored.all())
-        if stored.entries > KNOWN_KEYS_MAX:
+        tree, known = StateTree(pairs, log, journal_changes), KnownKeys()
+        if quick and tree.entries > KNOWN_KEYS_MAX:
             known.assume_all()
         else:
-            for _, bucket in stored.all():
+            for bucket in tree.buckets():
                 known.add(bucket)
-        return LedgerStore(pairs, tree, stored, known, mark)
+        return LedgerStore(pairs, tree, known, mark)
 
     @property
     def state_root(self) -> bytes:
@@ -248,15 +223,7 @@ class LedgerStore(BlockReader):
         return self._count
 
     def state_entries(self) -> int:
-        return self._buckets.entries
-
-    def save_digests(self) -> None:
-        with self._commit_lock:
-            assert self._tip is not None, "the store has no genesis block"
-            fingerprint = self._buckets.fingerprint(self._tip.header.height)
-            nodes = self._tree.lowest_nodes()
-        if self._buckets.folder is not None:
-            self._buckets.folder.save_digests(b"".join([fingerprint, *nodes]))
+        return self._tree.entries
 
     def convert(self, rules_version: int) -> None:
         formats.convert(self._all, rules_version)
@@ -282,14 +249,15 @@ class LedgerStore(BlockReader):
         assert self._tip is None, "the store already has a genesis block"
         assert header.height == 0
         assert header.parent_hash == ZERO_HASH
-        staged = self._tree.stage(self._buckets, dict(writes))
+        staged = self.stage(dict(writes))
         assert staged.root == header.state_root, "the state root differs from the header's"
         changes = block_changes(Block(header, ()), None, (), None, (), 0)
         changes.append((keyspace.GENESIS, genesis))
         self._move(changes, staged, StoredTip(header, None), ())
 
     def stage(self, writes: Mapping[bytes, bytes | None]) -> StagedTree:
-        return self._tree.stage(self._buckets, writes)
+        with self._commit_lock:
+            return self._tree.stage(writes)
 
     def commit(
         self,
@@ -310,7 +278,6 @@ class LedgerStore(BlockReader):
         assert certificate.block_hash == header.hash
         assert staged.root == header.state_root, "the state root differs from the header's"
         assert writes is staged.writes or writes == staged.writes, "other writes were staged"
-        assert staged.base == self._tree.root, "staged for an earlier block"
         if transaction_ids is None:
             transaction_ids = [SIGNED.decode(raw).id for raw in block.transactions]
         changes = block_changes(
@@ -323,16 +290,15 @@ class LedgerStore(BlockReader):
     ) -> None:
         prefix = keyspace.STATE
         changes += [(prefix + key, value) for key, value in staged.writes.items()]
-        step = self._buckets.step(tip.header.height, staged.changes)
-        changes += step.changes
+        step = self._tree.step(tip.header.height, staged)
+        changes += step.batch
         changes.append(self._history.change(tip.header))
         changes.append((keyspace.TIP, tip.header.height.to_bytes(8, "big")))
         # Before the batch: a stored key that the filter lacks would read as absent.
-        self._known.add(b"".join(staged.changes.values()))
+        self._known.add(staged.changes)
         with self._commit_lock:
             self._all.write_batch(changes)
-            self._buckets.apply(step, staged.changes)
-            self._tree.apply(staged)
+            self._tree.apply(staged, step)
             self._count += len(ids)
             if self._recent is not None:
                 self._recent.add(ids, tip.header.timestamp_ms)
@@ -359,19 +325,18 @@ class LedgerStore(BlockReader):
             yield SnapshotState(frozen, self._known, tip.header)
 
     def prove(self, key: bytes) -> Proven:
-        key_digest = sha256(key).digest()
         with self._commit_lock:
             assert self._tip is not None, "the store has no genesis block"
             header = self._tip.header
             value = self.state.get(key)
-            bucket = self._buckets.get(self._tree.bucket_index(key_digest))
-            proof = self._tree.prove(bucket, key_digest)
-        if find_value(bucket, key_digest) != (None if value is None else sha256(value).digest()):
+            proof, root = self._tree.prove(key), self._tree.root
+        shown = verify_state_proof(proof, key, root)
+        if shown != (None if value is None else sha256(value).digest()):
             raise StoreDamaged("store.value_damaged", "a state value does not match the state root")
         return Proven(header, value, proof)
 
     def close(self) -> None:
-        self._buckets.close()
+        self._tree.close()
         self._all.close()
         if self._mark is not None:
             self._mark.close()
@@ -387,18 +352,3 @@ class LedgerStore(BlockReader):
         if header is None or (certificate is None and height > 0):
             raise StoreDamaged("store.tip_lost", f"the latest block, {height}, is missing")
         return StoredTip(header, certificate)
-
-
-def _saved_tree(
-    stored: Buckets, count: int, digests: bytes, tip: StoredTip | None
-) -> StateTree | None:
-    """Rebuilds a state tree of `count` buckets from their saved hashes (`digests`), hashing only
-    the buckets in `stored` that have changed since. Returns None if the saved hashes are missing or
-    stale, or do not lead to the state root of `tip`."""
-    changed = stored.changed_since(digests[:FINGERPRINT_BYTES])
-    if changed is None or tip is None:
-        return None
-    tree = StateTree(count)
-    tree.load_nodes(digests[FINGERPRINT_BYTES:])
-    tree.load(changed)
-    return tree if tree.root == tip.header.state_root else None

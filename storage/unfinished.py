@@ -18,21 +18,21 @@ from typing import Final
 from chain.block import Header
 from storage import keyspace
 from storage.blocks import BlockReader, Changes
-from storage.bucket_files import BucketFolder
-from storage.buckets import by_bucket, split
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreMissing
 from storage.integrity import create_store, mark_path
 from storage.leveldb import Compression, LevelKeyValues
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import Store
+from storage.segments import Segments
 from storage.state import StateTree
+from storage.trie import last_changes
 
 PARTS: Final = 256
-"""The number of temporary files used to sort the hashes of an imported state into buckets."""
-SKEW_BYTES_MAX: Final = 64 << 20
-"""How far a temporary file of key hashes may exceed twice the average size. Hashes are uniform, so
-a larger file means that an attacker chose keys to exhaust memory during sorting."""
+"""The number of temporary files used to sort the hashes of an imported state."""
+CHUNK_BYTES: Final = 64 << 20
+"""How much of a temporary file is added to the state tree at once. This limits the memory that
+sorting takes, even if someone chose keys whose hashes all go to one file."""
 _DELETIONS_MAX: Final = 10_000
 
 
@@ -40,19 +40,18 @@ class UnfinishedStore(BlockReader):
     """A store that is being built at `path`. The caller verifies the blocks that it adds."""
 
     def __init__(
-        self, target: Path, buckets: int, begin: Callable[[Store], None], compression: Compression
+        self, target: Path, begin: Callable[[Store], None], compression: Compression
     ) -> None:
         """Opens the partly built store that will become the directory `target`. If it is missing or
-        damaged, creates one with `buckets` state tree buckets, and calls `begin` to write its
-        genesis block."""
+        damaged, creates one, and calls `begin` to write its genesis block."""
         self.path = target.with_name(f"{target.name}.part")
-        self._target, self._buckets = target, buckets
+        self._target = target
         try:
             self._all = self._open(compression)
         except (StoreMissing, StoreDamaged):
             if self.path.exists():
                 shutil.rmtree(self.path)
-            with closing(create_store(self.path, buckets, compression=compression)) as store:
+            with closing(create_store(self.path, compression=compression)) as store:
                 begin(store)
             self._all = self._open(compression)
         super().__init__(self._all)
@@ -60,7 +59,7 @@ class UnfinishedStore(BlockReader):
         self._resources.callback(self._all.close)
         self._parts = [
             self._resources.enter_context(TemporaryFile(dir=self.path))  # noqa: SIM115 - see `close`
-            for _ in range(min(PARTS, buckets))
+            for _ in range(PARTS)
         ]
 
     def genesis(self) -> bytes | None:
@@ -81,10 +80,9 @@ class UnfinishedStore(BlockReader):
     def add_state(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
         """Writes keys and values of the state, without a sync. No key may be added twice."""
         self._all.write_batch([(keyspace.STATE + key, value) for key, value in entries], sync=False)
-        parts, width = self._parts, PARTS // len(self._parts)
         for key, value in entries:
             digest = sha256(key).digest()
-            parts[digest[0] // width].write(digest + sha256(value).digest())
+            self._parts[digest[0]].write(digest + sha256(value).digest())
 
     def state(self) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and values that `add_state` has written, in key order."""
@@ -93,24 +91,17 @@ class UnfinishedStore(BlockReader):
 
     def finish(self, progress: Callable[[int], None]) -> bool:
         """Durably moves the store to its final directory. Returns False instead if the state does
-        not match the last block's state root, or its key hashes are skewed (`SKEW_BYTES_MAX`). The
-        state is hashed in `PARTS` steps, and `progress` is called with the number completed."""
-        sizes, tip, disk = [each.tell() for each in self._parts], self.tip(), RealDisk()
-        if max(sizes) > 2 * sum(sizes) // len(sizes) + SKEW_BYTES_MAX:
-            return False
-        tree, width = StateTree(self._buckets), self._buckets // len(self._parts)
-        with closing(BucketFolder(disk, self.path).create(0)) as file:
-            for index, part in enumerate(self._parts):
-                with part:
-                    part.seek(0)
-                    found = by_bucket(split(part.read()), self._buckets)
-                tree.load(found.items())
-                file.append([found.get(index * width + each, b"") for each in range(width)])
-                progress((index + 1) * PARTS // len(self._parts))
-            file.finish()
+        not match the last block's state root. The state is hashed in `PARTS` steps, and `progress`
+        is called with the number completed."""
+        tip, disk = self.tip(), RealDisk()
+        with closing(StateTree(self._all, Segments(disk, self.path), journal_changes=1)) as tree:
+            for chunk in self._chunks(progress):
+                staged = tree.stage_hashed(last_changes(chunk))
+                step = tree.step(tip.height, staged)
+                self._all.write_batch(step.batch)
+                tree.apply(staged, step)
         if tree.root != tip.state_root:
             return False
-        self._all.write_batch([(keyspace.BUCKET_FILE, file.number.to_bytes(8, "big"))])
         self.close()
         # The mark comes first, because a store without its mark counts as damaged.
         for stale in (self.path, self._target):
@@ -124,6 +115,15 @@ class UnfinishedStore(BlockReader):
         """Closes the database and deletes the temporary files. It can be called repeatedly."""
         self._resources.close()
 
+    def _chunks(self, progress: Callable[[int], None]) -> Iterator[bytes]:
+        """Yields the content of the temporary files in pieces of at most `CHUNK_BYTES`."""
+        for number, part in enumerate(self._parts, start=1):
+            with part:
+                part.seek(0)
+                while chunk := part.read(CHUNK_BYTES):
+                    yield chunk
+            progress(number)
+
     def _open(self, compression: Compression) -> LevelKeyValues:
         """Opens the partly built database, and deletes any state entries that an interrupted import
         left in it."""
@@ -132,7 +132,7 @@ class UnfinishedStore(BlockReader):
             on_failure.callback(pairs.close)
             if pairs.get(keyspace.TIP) is None:
                 raise StoreMissing("store.no_chain", "the store has no blocks")
-            for prefix in (keyspace.STATE, keyspace.JOURNAL):
+            for prefix in (keyspace.STATE, keyspace.JOURNAL, keyspace.SAVED_TREE):
                 stale = pairs.scan(prefix, keyspace.after_prefix(prefix))
                 while deletions := [(key, None) for key, _ in islice(stale, _DELETIONS_MAX)]:
                     pairs.write_batch(deletions, sync=False)

@@ -32,7 +32,6 @@ async def show(session: Session) -> None:
     ]
     rows += [
         ("rules_version", values["rules_version"], "-", "-", "see medlock consortium rules show"),
-        ("state_buckets", values["state_buckets"], "-", "-", "never changes"),
         *(
             (name, values[name], "-", "-", f"never changes; if 1, {meaning}")
             for name, meaning in FIXED_PARAMETERS.items()

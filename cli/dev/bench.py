@@ -38,6 +38,11 @@ from client.transport import Transport
     help="Benchmark only the gateway's database, with this many FHIR resources.",
 )
 @click.option(
+    "--entries-to",
+    type=click.IntRange(10**6, 10**12),
+    help="Benchmark only the state tree, on a scale model with this many entries.",
+)
+@click.option(
     "--bundle",
     "bundles",
     multiple=True,
@@ -57,14 +62,20 @@ def bench(
     grow_to: int | None,
     items_to: int | None,
     resources_to: int | None,
+    entries_to: int | None,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
     from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
     from testnet.bench.plots import write_plots  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
+    from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
-    if resources_to is None:
+    if entries_to is not None:
+        if grow_to or items_to or resources_to or bundles or plots:
+            raise click.UsageError("--entries-to cannot be combined with another benchmark")
+        report = measure_state_tree(entries_to)
+    elif resources_to is None:
         varied = [each.read_bytes() for each in bundles]
         report = asyncio.run(
             measure(scale, grow_to, items_to, varied, _import_folder, print_progress)
@@ -86,7 +97,7 @@ def bench(
         for each in report["figures"]
     ]
     text = table(("figure", "measured", "", "target", ""), rows)
-    if resources_to is None:
+    if "machine" in report:
         variant = "with" if report["machine"]["native_library"] else "without"
         text += f"\n\nMeasured {variant} the native library. See docs/performance.md for the units."
     print_document(report, text)

@@ -8,7 +8,7 @@ import click
 from msgspec.structs import asdict
 
 from chain.card import card_fingerprint
-from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, buckets_for
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member
 from chain.text import fingerprint
 from cli.arguments import EXISTING_FILE, directory_instead, genesis_file, output_option
 from cli.output import json_option, lines, print_document, print_progress, table
@@ -33,14 +33,6 @@ genesis = click.Group("genesis")
     multiple=True,
     help="Set a consortium parameter, as KEY=NUMBER. Repeatable.",
 )
-@click.option(
-    "--records",
-    type=click.IntRange(1, 2**31),
-    default=10**8,
-    show_default=True,
-    help="The number of records, logged accesses and supply chain items that the network will ever "
-    "store. It sets state_buckets, which cannot be changed later.",
-)
 @click.option("--force", is_flag=True, help="Replace an existing file.")
 @json_option
 def create(
@@ -50,7 +42,6 @@ def create(
     chain_id: str,
     first_proposer: str | None,
     parameters: tuple[str, ...],
-    records: int,
     force: bool,
 ) -> None:
     """Create a genesis file from the founding members' cards.
@@ -67,7 +58,7 @@ def create(
         [read_card(path) for path in cards],
         chain_id,
         first_proposer,
-        {"state_buckets": buckets_for(records), **dict(map(_parameter, parameters))},
+        dict(map(_parameter, parameters)),
         time.time_ns() // 1_000_000,
     )
     save_genesis(output, made)

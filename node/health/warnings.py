@@ -17,7 +17,6 @@ WarningCode = Literal[
     "validator.equivocated",
     "validator.missing_key",
     "validator.own_content",
-    "state.too_large",
     "checkpoint.unsaved",
     "backup.missing",
     "backup.outdated",

@@ -40,7 +40,6 @@ class ChainImport:
         self._config, self._path = config, directory.path
         self._store = UnfinishedStore(
             directory.data_path,
-            self._genesis.parameters.state_buckets,
             partial(begin_chain, genesis=self._genesis),
             "snappy" if config.leveldb_compression == "snappy" else None,
         )

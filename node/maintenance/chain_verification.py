@@ -109,7 +109,7 @@ def execute_export(
     export's last block."""
     reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
-        store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)
+        store = create_store(Path(scratch) / "state")
         try:
             begin_chain(store, genesis)
             return _replay(reader, genesis, store, checkpoint)

@@ -14,11 +14,6 @@ from p2p.mesh import PeerView
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
 VERSION: Final = version("medlock")
-LARGE_STATE: Final = NodeWarning(
-    "state.too_large",
-    "the state has too many entries for state_buckets, so changes get slower as it grows",
-    "state_buckets cannot be changed; plan a new network with a larger value of --records",
-)
 
 
 def installed_software() -> SoftwareVersion:

@@ -62,13 +62,12 @@ ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
-CYCLE_CHANGES: Final = 32
-"""The work of writing a bucket file is spread over at least this many state changes. The number is
-low, so that even a short run writes several files."""
+JOURNAL_CHANGES: Final = 32
+"""The state tree is saved after this many changes, so that even a short run saves it often."""
 LOG_HALF_BYTES: Final = 48 << 10
 """The size of each of the vote log's two copies. It is small, so that short runs fill the log."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
-_NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
+_NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.SAVED_TREE)
 """Database key prefixes whose values may differ between honest nodes, such as certificates."""
 _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
 _VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "log"))
@@ -342,13 +341,12 @@ class Machine:
                 create_over(
                     pairs,
                     DATA,
-                    self.genesis.parameters.state_buckets,
                     disk,
-                    cycle_changes=CYCLE_CHANGES,
+                    journal_changes=JOURNAL_CHANGES,
                 ),
                 self.genesis,
             )
-        return open_over(pairs, DATA, self.genesis.hash, disk, cycle_changes=CYCLE_CHANGES)
+        return open_over(pairs, DATA, self.genesis.hash, disk, journal_changes=JOURNAL_CHANGES)
 
     def _has_keys(self) -> bool:
         """Returns whether the ledger database has any entries, which tells a damaged database from

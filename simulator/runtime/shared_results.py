@@ -11,13 +11,11 @@ from chain.transaction import BODY, SIGNED, SignedTransaction
 from consensus.messages import PACKET
 from ledger.schema.identity import PRINCIPAL
 from node.blocks import authentication
-from storage import buckets
 
 _RESULTS_MAX: Final = 8_192
 _SHARED: Final = (
     *((codec, "decode") for codec in (PACKET, BLOCK, HEADER, SIGNED, BODY, PRINCIPAL)),
     (authentication, "signing_payload"),
-    (buckets, "with_changes"),
 )
 """Functions that read no state, use no simulated CPU time and return immutable values."""
 

@@ -29,7 +29,7 @@ _MEMBER, _DAY = "hospital-a", 20_000
 
 def stock_list_ms() -> float:
     """Returns the median CPU time to list a member's stock, in milliseconds. This call blocks."""
-    times, known = [], KnownKeys.for_tree(1)
+    times, known = [], KnownKeys(bits=8)
     known.assume_all()
     rows: list[StockRow] = []
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:

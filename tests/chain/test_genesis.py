@@ -99,9 +99,6 @@ def test_rejects_invalid_genesis(harness: Harness) -> None:
             genesis,
             principals=(replace(genesis.members[0].principals[0], kind="clinician"),),
         ),
-        "genesis.buckets": replace(
-            genesis, parameters=replace(genesis.parameters, state_buckets=100)
-        ),
         "parameters.out_of_range": replace(
             genesis, parameters=replace(genesis.parameters, timeout_ms_max=10)
         ),

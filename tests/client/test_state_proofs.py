@@ -2,7 +2,6 @@
 
 import copy
 from collections.abc import AsyncIterator, Iterator
-from hashlib import sha256
 from typing import Any
 
 import pytest
@@ -18,10 +17,10 @@ from client.api import Client, connect
 from client.errors import ApiError
 from client.verifier import NotVerified
 from client.wire import to_base64url
+from storage.memory import MemoryKeyValues
 from storage.state import StateTree
 from tests.chain.harness import NAMES, Harness
 from tests.client.harness import Node
-from tests.storage.held_buckets import HeldBuckets
 
 KEY, VALUE = b"a key", b"its value"
 
@@ -32,20 +31,16 @@ class StateProofs:
     def __init__(self) -> None:
         self.harness = Harness()
         self.three = ValidatorSet(self.harness.genesis.validators.validators[:3])
-        self.stored, self.tree = HeldBuckets(), StateTree(16)
-        staged = self.tree.stage(
-            self.stored, {KEY: VALUE} | {b"key %d" % i: b"%d" % i for i in range(40)}
-        )
-        self.stored.apply(staged)
-        self.tree.apply(staged)
+        self.tree = StateTree(MemoryKeyValues())
+        staged = self.tree.stage({KEY: VALUE} | {b"key %d" % i: b"%d" % i for i in range(200)})
+        self.tree.apply(staged, self.tree.step(0, staged))
 
     def lineage(self) -> tuple[LineageStep, ...]:
         change = self.harness.header(3, self.harness.genesis.validators, self.three)
         return (LineageStep(change, self.harness.certify(change), self.three.encode()),)
 
     def proof(self, key: bytes) -> Any:
-        digest = sha256(key).digest()
-        return self.tree.prove(self.stored.get(self.tree.bucket_index(digest), b""), digest)
+        return self.tree.prove(key)
 
     def document(
         self,

@@ -81,7 +81,7 @@ class Hospitals:
             )
             for name, staff in self.staff.items()
         )
-        chosen = replace(parameters or Parameters(state_buckets=256), **TESTNET_PARAMETERS)
+        chosen = replace(parameters or Parameters(), **TESTNET_PARAMETERS)
         self.genesis = Genesis("test-chain", 1_699_999_999_000, chosen, members, VALIDATOR)
         self.network = Network(self.genesis.chain_id, self.genesis.hash)
 

@@ -58,7 +58,7 @@ class Chain:
     """A store with a node's executor."""
 
     def __init__(self, genesis: Genesis) -> None:
-        self.store = memory_store(genesis.parameters.state_buckets)
+        self.store = memory_store()
         begin_chain(self.store, genesis)
         self.executor = Executor(genesis, self.store)
 

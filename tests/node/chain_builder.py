@@ -46,14 +46,13 @@ from tests.ledger.harness import BLOCK_MS, START_MS, genesis, key, person
 GENESIS = genesis()
 FIRST = GENESIS.validators.members
 FOUR = tuple(sorted((*FIRST, "regulator")))
-BUCKETS = GENESIS.parameters.state_buckets
 
 
 class Chain:
     """A proposer and a follower with their own stores. Validators sign whatever both agree on."""
 
     def __init__(self, path: Path) -> None:
-        self.stores = [memory_store(BUCKETS), memory_store(BUCKETS)]
+        self.stores = [memory_store(), memory_store()]
         for store in self.stores:
             begin_chain(store, GENESIS)
         self.proposer, self.follower = (Executor(GENESIS, store) for store in self.stores)

@@ -35,9 +35,7 @@ from tests.support.waiting import TIMEOUT_S
 
 NAMES = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
 ENCRYPTION = hybrid_key(b"e" * 32)
-PARAMETERS = Parameters(
-    state_buckets=256, timeout_base_ms=200, timeout_ms_max=2_000, idle_timeout_ms=1_000
-)
+PARAMETERS = Parameters(timeout_base_ms=200, timeout_ms_max=2_000, idle_timeout_ms=1_000)
 
 
 class Switchboard:
@@ -224,7 +222,7 @@ class Cluster:
         pairs = self.pairs[name]
         if not (directory / "votes").exists():
             votes.create()
-            begin_chain(LedgerStore.create(pairs, PARAMETERS.state_buckets), self.genesis)
+            begin_chain(LedgerStore.create(pairs), self.genesis)
             AttachmentStore.create(directory / "attachments", SystemClock().wall_ms).close()
         events = PeerEvents()
         workers = ThreadWorkers(2)

@@ -1,7 +1,6 @@
 """A node's behavior when the parameters or rules change, in virtual time."""
 
 from collections.abc import Iterator
-from unittest.mock import patch
 
 import pytest
 
@@ -232,11 +231,3 @@ def test_incompatible_versions_cause_a_warning_that_names_the_older_node(ours, o
         "peer.other_version",
         f"upgrade {older}; the upgrade keeps its data",
     )
-
-
-def test_state_that_outgrows_its_tree_is_reported() -> None:
-    with LoneValidator() as one:
-        buckets, store = one.node.parameters.state_buckets, one.node.parts.store
-        for per_bucket, expected in ((256, []), (257, ["state.too_large"])):
-            with patch.object(store, "state_entries", return_value=per_bucket * buckets):
-                assert [each.code for each in one.node.health.warnings()] == expected

@@ -43,7 +43,7 @@ def test_block_takes_four_syncs_on_each_node_and_six_in_a_row(
     monkeypatch.setattr(InlineWorkers, "run", run)
     monkeypatch.setattr(Power, "spend", lambda self, kind: syncs.update([self] * (kind == "sync")))
     monkeypatch.setattr("simulator.runtime.machine.LOG_HALF_BYTES", 1 << 20)
-    monkeypatch.setattr("simulator.runtime.machine.CYCLE_CHANGES", 1 << 17)
+    monkeypatch.setattr("simulator.runtime.machine.JOURNAL_CHANGES", 1 << 17)
     with Simulation(4, conditions=NetworkConditions(delay_ms_min=1, delay_ms_max=1)) as simulation:
         simulation.start()
         acknowledge(simulation, "b")

@@ -19,7 +19,6 @@ from tests.support.signatures import BLANK_SIGNATURE
 
 GENESIS = b"a genesis"
 GENESIS_HASH = sha256(GENESIS).digest()
-BUCKETS = 256
 
 
 class Chain:
@@ -152,7 +151,7 @@ def chain(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Chain]:
     """A chain with a genesis block, once on each backend."""
     if request.param == "memory":
         pairs = MemoryKeyValues()
-        made = Chain(memory_store(BUCKETS, pairs), lambda: memory_store(pairs=pairs))
+        made = Chain(memory_store(pairs), lambda: memory_store(pairs=pairs))
     else:
         made = level_chain(tmp_path / "data")
     made.begin()
@@ -170,7 +169,7 @@ def on_disk(tmp_path: Path) -> Iterator[Chain]:
 
 
 def level_chain(directory: Path) -> Chain:
-    return Chain(create_store(directory, BUCKETS), lambda: open_store(directory, GENESIS_HASH))
+    return Chain(create_store(directory), lambda: open_store(directory, GENESIS_HASH))
 
 
 @pytest.fixture

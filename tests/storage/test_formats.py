@@ -12,7 +12,7 @@ from tests.support import next_version
 @pytest.fixture
 def pairs() -> MemoryKeyValues:
     made = MemoryKeyValues()
-    LedgerStore.create(made, 16)
+    LedgerStore.create(made)
     return made
 
 

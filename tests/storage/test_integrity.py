@@ -11,7 +11,6 @@ import pytest
 
 from chain.block import HEADER
 from storage import keyspace
-from storage.bucket_files import BucketFolder
 from storage.disk import RealDisk
 from storage.errors import (
     StoreBusy,
@@ -25,6 +24,7 @@ from storage.errors import (
 from storage.integrity import check_store, create_store, mark_path, open_store
 from storage.leveldb import LevelKeyValues
 from storage.memory import memory_store
+from storage.segments import Segments
 from storage.store import LedgerStore
 
 Chain = Any
@@ -33,14 +33,14 @@ GENESIS_HASH = sha256(b"a genesis").digest()
 
 @pytest.fixture
 def grown(on_disk: Chain) -> Chain:
-    """A chain of six blocks, spread over LevelDB's tables and log, a bucket file and the
+    """A chain of six blocks, spread over LevelDB's tables and log, a saved tree and the
     journal."""
-    on_disk.store._buckets.folder.cycle_changes = 40
+    on_disk.store._tree.journal_changes = 400
     for height in range(1, 7):
         on_disk.grow({b"key %d" % i: b"%d" % height * 10 for i in range(100)}, (b"%d" % height,))
         if height == 3:
             on_disk.store._all._database.compact_range()
-    assert on_disk.store._all.get(keyspace.BUCKET_FILE)
+    assert on_disk.store._all.get(keyspace.SAVED_TREE)
     return on_disk
 
 
@@ -58,8 +58,8 @@ def altered(chain: Chain, key: bytes, value: bytes | None) -> LedgerStore:
     chain.store._all.write_batch([(key, value)])
     directory = directory_of(chain)
     chain.store.close()
-    folder = BucketFolder(RealDisk(), directory)
-    chain.store = LedgerStore.open(LevelKeyValues.open(directory), None, folder)
+    log = Segments(RealDisk(), directory)
+    chain.store = LedgerStore.open(LevelKeyValues.open(directory), None, log)
     return chain.store
 
 
@@ -142,7 +142,7 @@ def test_rejects_a_store_that_is_behind_its_mark(grown: Chain) -> None:
     with pytest.raises(StoreDamaged, match=r"mark\.damaged"):
         open_store(directory, GENESIS_HASH)
     shutil.rmtree(directory)
-    grown.store = create_store(directory, 256)
+    grown.store = create_store(directory)
     grown.begin()
 
 
@@ -171,7 +171,7 @@ def test_truncated_log_is_rejected_or_harmless(grown: Chain) -> None:
     _damage_everywhere(grown, "*.log", lambda raw, place: raw[:place], step=149)
 
 
-@pytest.mark.parametrize("files", ["*.log", "*.ldb", "MANIFEST-*", "CURRENT", "buckets-*"])
+@pytest.mark.parametrize("files", ["*.log", "*.ldb", "MANIFEST-*", "CURRENT", "tree-*"])
 def test_flipped_bit_is_rejected_or_harmless(grown: Chain, files: str) -> None:
     def flip(raw: bytes, place: int) -> bytes:
         return raw[:place] + bytes([raw[place] ^ 1 << place % 8]) + raw[place + 1 :]
@@ -184,7 +184,6 @@ def _damage_everywhere(
 ) -> None:
     before = contents(grown.store)
     directory = directory_of(grown)
-    BucketFolder(RealDisk(), directory).create(grown.store._buckets._file.number)
     grown.store.close()
     whole = shutil.copytree(directory, directory.with_name("whole"))
     target = max(whole.glob(files), key=lambda path: path.stat().st_size)
@@ -234,7 +233,7 @@ def test_opening_creates_nothing(tmp_path: Path) -> None:
 
 
 def test_store_without_blocks_is_reported_as_missing(tmp_path: Path) -> None:
-    create_store(tmp_path / "data", 16).close()
+    create_store(tmp_path / "data").close()
     with pytest.raises(StoreMissing, match="no_chain"):
         open_store(tmp_path / "data", GENESIS_HASH)
 
@@ -243,7 +242,7 @@ def test_deleted_store_can_be_recreated(grown: Chain) -> None:
     directory = directory_of(grown)
     grown.store.close()
     shutil.rmtree(directory)
-    grown.store = create_store(directory, 256)
+    grown.store = create_store(directory)
     grown.begin()
     grown.restart()
     assert grown.store.tip().header.height == 0

@@ -28,14 +28,6 @@ def test_few_false_positives() -> None:
     assert 0 < perhaps < 200
 
 
-def test_small_tree_has_a_small_bitmap() -> None:
-    assert [len(KnownKeys.for_tree(count)._map) for count in (16, 65_536, 16**6)] == [
-        1 << 10,
-        1 << 22,
-        1 << 22,
-    ]
-
-
 def test_absent_key_needs_no_database_read(chain: Chain) -> None:
     chain.grow({b"here": b"value", b"gone": b"value"})
     chain.grow({b"gone": None})

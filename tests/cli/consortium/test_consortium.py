@@ -355,7 +355,7 @@ def test_members_change_parameters(cli: GovernanceCommands) -> None:
         ("term_blocks=0", "term_blocks must be between 1 and 1000000"),
         (f"term_blocks={10**30}", "term_blocks must be at most 1000000"),
         ("term_blocks=many", "invalid setting: term_blocks=many"),
-        ("state_buckets=16", "'state_buckets' is not a parameter that can be changed by vote"),
+        ("research_opt_out=1", "'research_opt_out' is not a parameter that can be changed by vote"),
     ],
 )
 def test_rejects_an_invalid_parameter_and_shows_its_limits(

@@ -34,7 +34,7 @@ def begin(path: Path) -> Genesis:
     """Creates the store, as the node's first start would."""
     directory = Directory(path)
     genesis = directory.genesis()
-    store = create_store(directory.data_path, genesis.parameters.state_buckets)
+    store = create_store(directory.data_path)
     begin_chain(store, genesis)
     store.close()
     return genesis

@@ -79,7 +79,7 @@ def assert_equals_replay(directory: Directory, chain: History) -> None:
             [
                 (key, value)
                 for key, value in each._all.scan(b"", None)
-                if not key.startswith((keyspace.JOURNAL, keyspace.BUCKET_FILE))
+                if not key.startswith((keyspace.JOURNAL, keyspace.SAVED_TREE))
             ]
             for each in (store, replayed)
         )
@@ -185,11 +185,12 @@ def test_forged_export_is_rejected_and_leaves_nothing_behind(
         assert_equals_replay(directory, chain)
 
 
-def test_state_that_would_not_fit_in_memory_is_not_sorted(
+def test_state_that_would_not_fit_in_memory_is_sorted_in_pieces(
     medlock: Terminal, directory: Directory, chain: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(unfinished, "SKEW_BYTES_MAX", 0)
-    assert WRONG_STATE in run(medlock, directory, chain.export().read()).error["cause"]
+    monkeypatch.setattr(unfinished, "CHUNK_BYTES", 64)
+    assert run(medlock, directory, chain.export().read()).code == 0
+    assert_equals_replay(directory, chain)
 
 
 def test_endless_state_does_not_fill_the_disk(

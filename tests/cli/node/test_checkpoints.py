@@ -128,7 +128,7 @@ class Source(MemberCommands):
     def copy_first_block(self) -> None:
         """Gives `own` a store that has this node's first block."""
         genesis, theirs = self.command_node.genesis, self.command_node.store
-        store = create_store(self.own.data_path, genesis.parameters.state_buckets)
+        store = create_store(self.own.data_path)
         begin_chain(store, genesis)
         store.commit(theirs.block(1), theirs.certificate(1), (), {}, store.stage({}), None)
         store.close()

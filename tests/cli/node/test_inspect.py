@@ -55,7 +55,7 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
     medlock.run("init", "--org", "hospital-a", "--role", "hospital", "--dir", intact)
     medlock.run("genesis", "create", intact / "card.json", "-o", intact / "genesis.json")
     genesis = Directory(intact).genesis()
-    with closing(create_store(intact / "data", genesis.parameters.state_buckets)) as store:
+    with closing(create_store(intact / "data")) as store:
         begin_chain(store, genesis)
     with closing(AttachmentStore.create(intact / "attachments", lambda: 0)) as attachments:
         attachments.put_many((sha256(each).digest(), each) for each in (OLD, OLD * 40_000))

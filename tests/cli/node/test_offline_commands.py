@@ -75,10 +75,6 @@ def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) 
     assert medlock.run(*create).code == 3
     assert medlock.run(*create, "--force", "--parameter", "term_blocks=7").code == 0
     assert read_genesis(Path("genesis.json")).parameters.term_blocks == 7
-    assert read_genesis(Path("genesis.json")).parameters.state_buckets == 16**5
-    for records, buckets in ((1, 16**4), (10**7, 16**5), (10**9, 16**6)):
-        assert medlock.run(*create, "--force", "--records", str(records)).code == 0
-        assert read_genesis(Path("genesis.json")).parameters.state_buckets == buckets
 
 
 @pytest.mark.parametrize(
@@ -255,7 +251,7 @@ def test_inspect_reads_in_place_and_hashes_contents_only_if_deep(
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     genesis = Directory(a).genesis()
-    with closing(create_store(a / "data", genesis.parameters.state_buckets)) as store:
+    with closing(create_store(a / "data")) as store:
         begin_chain(store, genesis)
     small, large, erased = b"small" * 99, b"large" * 200_000, b"erased"
     with closing(AttachmentStore.create(a / "attachments", lambda: 0)) as attachments:
@@ -330,7 +326,7 @@ def test_accept_loss_shows_the_heights_at_risk(medlock: Terminal, tmp_path: Path
     a = member(medlock, tmp_path / "a", "hospital-a")
     medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
     genesis = read_genesis(a / "genesis.json")
-    store = create_store(a / "data", genesis.parameters.state_buckets)
+    store = create_store(a / "data")
     begin_chain(store, genesis)
     store.close()
     shutil.rmtree(a / "votes")

@@ -88,7 +88,7 @@ class TestParameters:
 
     def test_each_parameter_has_a_range_or_is_fixed(self, harness: Harness) -> None:
         fixed = set(Parameters.__struct_fields__) - set(PARAMETER_RANGES)
-        assert fixed == {"state_buckets", "rules_version", *FIXED_PARAMETERS}
+        assert fixed == {"rules_version", *FIXED_PARAMETERS}
         for name in (*sorted(fixed), "colour"):
             assert harness.submit("admin-a", change(name, **{name: 16})) == Result(
                 "parameters.not_changeable", "actions[0].subject.values[0].name"

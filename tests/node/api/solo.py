@@ -137,9 +137,7 @@ class Consortium:
             self._member("hospital-b", (cast.other_administrator,), None),
             self._member("wholesaler", (cast.wholesaler,), None),
         )
-        parameters = Parameters(
-            state_buckets=256, attachment_bytes_max=1 << 19, **TESTNET_PARAMETERS
-        )
+        parameters = Parameters(attachment_bytes_max=1 << 19, **TESTNET_PARAMETERS)
         return Genesis("test-chain", START_MS - 1_000, parameters, members, ME)
 
     def _member(self, name: str, staff: Sequence[Wallet], node: NodeEntry | None) -> Member:
@@ -176,7 +174,7 @@ class Solo:
 
     def __post_init__(self) -> None:
         self.genesis = self.consortium.genesis
-        self.store = memory_store(256)
+        self.store = memory_store()
         self.objects_url: str | None = None
         self.attachments = AttachmentStore.create(
             self.directory / "attachments",

@@ -181,14 +181,14 @@ def test_member_without_a_node_has_no_node_keys(tmp_path: Path) -> None:
 
 def genesis_of(*organizations: Organization) -> Genesis:
     cards = [each.card(("127.0.0.1:1",)) for each in organizations]
-    return make_genesis(cards, "test", None, {"state_buckets": 256}, 1_000)
+    return make_genesis(cards, "test", None, {"term_blocks": 256}, 1_000)
 
 
 def test_genesis_sorts_members_and_applies_parameters(tmp_path: Path) -> None:
     made_one = genesis_of(organization("b"), organization("a"), organization("c", with_node=False))
     assert [member.id for member in made_one.members] == ["a", "b", "c"]
     assert made_one.first_proposer == "a"
-    assert made_one.parameters.state_buckets == 256
+    assert made_one.parameters.term_blocks == 256
     path = tmp_path / "genesis.json"
     save_genesis(path, made_one)
     assert read_genesis(path).hash == made_one.hash
@@ -199,7 +199,7 @@ def test_genesis_sorts_members_and_applies_parameters(tmp_path: Path) -> None:
     [
         ("Not A Slug", None, {}),
         ("test", "nobody", {}),
-        ("test", None, {"state_buckets": 100}),
+        ("test", None, {"term_blocks": -1}),
         ("test", None, {"term_blocks": 0}),
     ],
 )

@@ -20,10 +20,10 @@ from node.assembly import begin_chain
 from node.blocks.engine import Engine
 from simulator.faults.swarm import FaultProfile
 from storage import integrity, keyspace
-from storage.bucket_files import BucketFile
-from storage.buckets import Buckets
 from storage.integrity import create_over
 from storage.protocols import Disk, KeyValues
+from storage.segments import Segments
+from storage.state import StagedTree, StateTree, Step
 from storage.store import LedgerStore
 from storage.votes import StoredVotes, VoteStore
 from tests.simulator.seeded_bugs.bug import Bug, with_profile
@@ -88,26 +88,18 @@ def _tip_unsynced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LedgerStore, "_move", lazy)
 
 
-def _buckets_unsynced(patch: pytest.MonkeyPatch) -> None:
-    finish = BucketFile.finish
-
-    def patched(self: BucketFile) -> None:
-        with pytest.MonkeyPatch.context() as during:
-            during.setattr(self._file, "sync", lambda: None)
-            finish(self)
-
-    patch.setattr(BucketFile, "finish", patched)
+def _tree_unsynced(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Segments, "sync", lambda _: None)
 
 
 def _journal_short(patch: pytest.MonkeyPatch) -> None:
-    write_due = Buckets._write_due
+    step = StateTree.step
 
-    def patched(self: Buckets, tip: int, more: int) -> None:
-        write_due(self, tip, more)
-        if self._next is not None:
-            self._covered = tip
+    def patched(self: StateTree, height: int, staged: StagedTree) -> Step:
+        made = step(self, height, staged)
+        return made._replace(batch=[each for each in made.batch if each[0] != keyspace.SAVED_TREE])
 
-    patch.setattr(Buckets, "_write_due", patched)
+    patch.setattr(StateTree, "step", patched)
 
 
 def _vote_record_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -170,16 +162,16 @@ def _chain_reset_on_open(patch: pytest.MonkeyPatch) -> None:
     def repair(pairs: KeyValues, directory: Path, _: bytes, disk: Disk) -> LedgerStore:
         genesis = GENESIS.decode(pairs.get(keyspace.GENESIS) or b"")
         pairs.write_batch([(key, None) for key, _ in pairs.scan(b"", None)])
-        store = create_over(pairs, directory, genesis.parameters.state_buckets, disk)
+        store = create_over(pairs, directory, disk)
         begin_chain(store, genesis)
         return store
 
     open_over = integrity.open_over
 
     def open_or_repair(
-        pairs: KeyValues, directory: Path, genesis: bytes, disk: Disk, *, cycle_changes: int
+        pairs: KeyValues, directory: Path, genesis: bytes, disk: Disk, *, journal_changes: int
     ) -> Any:
-        store = open_over(pairs, directory, genesis, disk, cycle_changes=cycle_changes)
+        store = open_over(pairs, directory, genesis, disk, journal_changes=journal_changes)
         tip = store.tip()
         is_new = tip is None or tip.header.height == 0
         return store if is_new else repair(pairs, directory, genesis, disk)
@@ -235,17 +227,17 @@ BUGS: Final = (
         "crashes",
     ),
     Bug(
-        "bucket file referenced before it is synced",
+        "saved tree referenced before it is synced",
         "a file is durable before a block refers to it",
-        _buckets_unsynced,
+        _tree_unsynced,
         "stopped",
         8,
         with_profile(FaultProfile(4, chaos_s=20, transactions=40, crashes=30)),
         "crashes",
     ),
     Bug(
-        "journal dropped before the bucket file has its changes",
-        "the bucket file and the journal add up to the state at the tip",
+        "journal dropped before the saved tree has its changes",
+        "the saved tree and the journal add up to the state at the tip",
         _journal_short,
         "stopped",
         3,
