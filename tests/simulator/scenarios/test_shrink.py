@@ -169,7 +169,7 @@ def test_returns_the_best_result_so_far_at_the_time_limit(
     """Uses a clock on which every attempt takes three seconds."""
     clock = SimpleNamespace(monotonic=count(0, 3).__next__)
     monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
-    found = smaller(9, within_s=60)
+    found = smaller(65, within_s=60)
     assert not found.is_finished
     assert found.tries == 19
     assert found.outcome.invariant == "own"
