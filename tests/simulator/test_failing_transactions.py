@@ -15,6 +15,7 @@ from chain.errors import InvalidMessage
 from chain.transaction import SIGNED
 from chain.validators import Validators
 from ledger.actions import Action
+from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.rules import RULES
 from ledger.schema.goods import PARTY, PartyRegister
@@ -29,6 +30,7 @@ from simulator.cluster import Violation
 from simulator.simulation import Simulation
 from storage.errors import StoreDamaged
 from tests.ledger.edge_cases.harness import EdgeCaseHarness
+from tests.ledger.edge_cases.owners import Owners
 from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
 from tests.ledger.harness import DictState
 from tests.ledger.planted import plant, raising
@@ -99,6 +101,7 @@ def examples(genesis_hash: bytes) -> dict[type[Record], Action]:
     for scenario in SCENARIOS:
         harness.state = DictState(founded.entries)
         action = harness.run_until_example(scenario(harness, "")).actions[-1]
+        action = Owners({})._tag(action, organization_owner("b"), organization_owner("b"))
         found[type(action)] = harness._resigned(action)
     return dict(found)
 
