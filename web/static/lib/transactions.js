@@ -87,7 +87,9 @@ export async function submit(session, documents, extras) {
     })
     .catch((cause) => {
       // The connection may have failed after the node accepted the transaction.
-      throw isUnreachable(cause) ? new Problem("transaction.timeout", { cause }) : cause;
+      // Other nodes may also still have one that this node has dropped.
+      const mayCommit = isUnreachable(cause) || cause.code === "mempool.dropped";
+      throw mayCommit ? new Problem("transaction.timeout", { cause }) : cause;
     });
   const committed = await response.json();
   if (committed.result.code !== "ok") throw new Problem(committed.result.code, { status: 422 });
