@@ -9,7 +9,8 @@ from node.assembly import begin_chain
 from node.operator.directory import Directory
 from storage import keyspace
 from storage.attachments import AttachmentStore
-from storage.integrity import create_store
+from storage.disk import RealDisk
+from storage.integrity import create_over
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Terminal
 
@@ -19,6 +20,7 @@ DAMAGE = {
     "data/*.log": ("chain", OLD),
     "data/MANIFEST-*": ("chain", b"leveldb"),
     "data/CURRENT": ("chain", b"MANIFEST"),
+    "data/tree-*": ("chain", None),
     "data-mark": ("chain", b"MLMARK"),
     "votes/mark": ("votes", b"MLMARK"),
     "votes/slot-1": ("votes", None),
@@ -55,7 +57,8 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
     medlock.run("init", "--org", "hospital-a", "--role", "hospital", "--dir", intact)
     medlock.run("genesis", "create", intact / "card.json", "-o", intact / "genesis.json")
     genesis = Directory(intact).genesis()
-    with closing(create_store(intact / "data")) as store:
+    pairs = LevelKeyValues.create(intact / "data")
+    with closing(create_over(pairs, intact / "data", RealDisk(), journal_changes=1)) as store:
         begin_chain(store, genesis)
     with closing(AttachmentStore.create(intact / "attachments", lambda: 0)) as attachments:
         attachments.put_many((sha256(each).digest(), each) for each in (OLD, OLD * 40_000))
