@@ -36,7 +36,7 @@ def from_document(
     try:
         return msgspec.convert(plain, shape)
     except msgspec.ValidationError as error:
-        raise invalid_field(error, "document.wrong_value", shape, field) from None
+        raise invalid_field("document.wrong_value", error, shape, field) from None
 
 
 def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, Any]:

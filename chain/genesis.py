@@ -102,7 +102,7 @@ PARAMETER_RANGES: Final = {
     "inline_attachment_bytes_max": Range(
         65_536, INLINE_ATTACHMENT_BYTES_MAX, "maximum attachment bytes sent with a transaction"
     ),
-    "attachment_bytes_max": Range(262_144, 1 << 30, "maximum size of an attachment"),
+    "attachment_bytes_max": Range(1_280 << 10, 1 << 30, "maximum size of an attachment"),
     "validity_ms_max": Range(3_600_000, 86_400_000, "how long a transaction may be valid"),
     "block_bytes_max": Range(TRANSACTION_BYTES_MAX, 8 << 20, "maximum size of a block"),
     "block_transactions_max": Range(1, BLOCK_TRANSACTIONS_MAX, "maximum transactions per block"),

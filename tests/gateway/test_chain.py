@@ -13,6 +13,7 @@ from gateway.core.contents import Sealed
 from ledger import queries
 from node.backend import Busy
 from tests.gateway.harness import DAY_MS, Harness
+from tests.node.api.solo import QUOTA_BYTES
 from tests.support.waiting import async_until
 
 
@@ -91,8 +92,8 @@ async def test_rejects_attachments_over_quota_or_erased(harness: Harness) -> Non
     await harness.register()
     assert harness.general is not None
     builder = harness.a.chain.builder()
-    builder.put(bytes(800_000), harness.general)
-    builder.put(bytes(600_000), harness.general)
+    builder.put(bytes(QUOTA_BYTES * 4 // 10), harness.general)
+    builder.put(bytes(QUOTA_BYTES * 3 // 10), harness.general)
     with pytest.raises(Busy) as full:
         await harness.a.chain.commit(builder)
     assert full.value.code == "attachment.quota"

@@ -37,7 +37,8 @@ def test_explanations_match_the_rejection_codes() -> None:
 
 
 def test_explanations_match_the_invalid_input_codes() -> None:
-    assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage") | OF_CARDS
+    decoding = raised(FORMATS, "invalid_field")
+    assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage") | decoding | OF_CARDS
 
 
 def test_codes_fit_a_result_and_explanations_are_sentences() -> None:

@@ -150,7 +150,7 @@ def test_no_replay_after_the_validity_limit_is_raised_and_lowered(
 
 
 def test_larger_attachments_of_earlier_blocks_are_still_fetched(one: Voted) -> None:
-    one.set(attachment_bytes_max=262_144)
+    one.set(attachment_bytes_max=2 << 20)
     assert one.node.replication._bytes_max() == 1 << 30
 
 

@@ -6,6 +6,7 @@ from msgspec import msgpack
 from playwright.sync_api import Page
 
 from chain.document import to_document
+from chain.keys import SigningKey
 from client.crypto.content import padded_size
 from client.crypto.note import open_note
 from client.crypto.sealing import new_private_key, open_sealed, seal
@@ -15,7 +16,7 @@ from tests.support.randomness import random_bytes
 from tests.web.checks import loaded
 from tests.web.harness import Consortium, Devices
 
-MODULES = ["actions", "bytes", "demo", "hpke", "node", "notes"]
+MODULES = ["actions", "bytes", "crypto", "demo", "hpke", "node", "notes"]
 
 
 def run(page: Page, body: str, given: Any) -> Any:
@@ -25,6 +26,27 @@ def run(page: Page, body: str, given: Any) -> Any:
     return page.evaluate(
         f"async (given) => {{ const lib = Object.assign({{}}, ...{modules}); {body} }}", given
     )
+
+
+def test_browser_signs_as_python_does_and_rejects_unknown_suites(devices: Devices) -> None:
+    key = SigningKey(random_bytes(32))
+    public, signature, *outcomes = run(
+        devices.open(None),
+        """const seed = lib.fromHex(given), text = lib.utf8("text");
+        const key = await lib.signingKey(seed), signature = await lib.sign(seed, text);
+        const other = (value) => lib.concat([2], value.subarray(1));
+        return [lib.hex(key), lib.hex(signature), ...await Promise.all([
+            lib.verify(key, signature, text),
+            lib.verify(key, lib.concat(signature, [0]), text),
+            lib.verify(key, other(signature), text),
+            lib.verify(other(key), signature, text),
+            lib.seal(text, {suite: 1, public: lib.base64url(seed)}, text),
+            lib.encryptionKey({suite: 1, secret: seed}),
+        ].map((each) => each.catch((error) => error.code)))];""",
+        key.seed.hex(),
+    )
+    assert (public, signature) == (key.public.hex(), key.sign_raw(b"text").hex())
+    assert outcomes == [True, False, *["proof.unknown_suite"] * 2, *["key.unknown_suite"] * 2]
 
 
 def test_same_seed_gives_the_same_key_in_both_languages(devices: Devices) -> None:

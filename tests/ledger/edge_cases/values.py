@@ -48,7 +48,7 @@ KEYS: Final = (
     hybrid_key(b"\xff" * 32),
     EncryptionKey(2, bytes(32)),
     EncryptionKey(2, b"\xff" * 1_184 + b"e" * 32),
-    EncryptionKey(2, bytes(1_184) + b"e" * 32),
+    hybrid_key(b"v" * 32),
 )
 LONGEST_BYTES: Final = 5_000
 """The length used for types without a limit."""

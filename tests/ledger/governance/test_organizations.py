@@ -247,7 +247,7 @@ def test_edge_case_cards_are_usable_or_rejected_with_the_field() -> None:
             continue
         refused.add(field)
         if len(card.principals) > 1_000:
-            assert result == Result("codec.wrong_type", "transaction.actions[0]"), "too large"
+            assert result == Result("transaction.too_large", "transaction")
             continue
         below = result.field.removeprefix(CARD)
         holder = isinstance(pointer, str) and pointer.startswith(below) and below

@@ -111,7 +111,9 @@ def test_restore_returns_a_stolen_member_to_its_owners(harness: Harness) -> None
 def test_deciding_vote_does_the_same_work_however_much_the_thief_enrolled() -> None:
     def writes(enrolled: int) -> int:
         harness = Harness()
-        assert harness.submit("admin-a", *(enrollment(f"{n}") for n in range(enrolled))) == OK
+        actions = [enrollment(f"{n}") for n in range(enrolled)]
+        for start in range(0, enrolled, 100):
+            assert harness.submit("admin-a", *actions[start : start + 100]) == OK
         suspend(harness)
         assert decide(harness, restoration("p", A, CARD), OTHERS[:-1]) == OK
         written = harness.commit(harness.prepared(OTHERS[-1], vote("p"))).writes

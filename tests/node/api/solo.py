@@ -17,7 +17,14 @@ from prometheus_client import CollectorRegistry
 from chain.block import Result
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.errors import InvalidMessage, Rejected
-from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
+from chain.genesis import (
+    PARAMETER_RANGES,
+    TESTNET_PARAMETERS,
+    Genesis,
+    Member,
+    NodeEntry,
+    Parameters,
+)
 from chain.keys import Domain, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
@@ -48,7 +55,8 @@ ME = "hospital-a"
 OTHERS = ("hospital-b", "wholesaler")
 START_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
-QUOTA_BYTES = 2 << 20
+ATTACHMENT_BYTES_MAX = PARAMETER_RANGES["attachment_bytes_max"].lowest
+QUOTA_BYTES = 4 * ATTACHMENT_BYTES_MAX
 
 
 class Clock:
@@ -137,7 +145,7 @@ class Consortium:
             self._member("hospital-b", (cast.other_administrator,), None),
             self._member("wholesaler", (cast.wholesaler,), None),
         )
-        parameters = Parameters(attachment_bytes_max=1 << 19, **TESTNET_PARAMETERS)
+        parameters = Parameters(attachment_bytes_max=ATTACHMENT_BYTES_MAX, **TESTNET_PARAMETERS)
         return Genesis("test-chain", START_MS - 1_000, parameters, members, ME)
 
     def _member(self, name: str, staff: Sequence[Wallet], node: NodeEntry | None) -> Member:

@@ -106,6 +106,7 @@ class ForgingKey(SigningKey):
         other_domain = next(each for each in Domain if each != domain)
         wrong = {
             f"{place}: all zeros": BLANK_SIGNATURE,
+            f"{place}: wrong suite": b"\2" + sign(genesis_hash, domain, canonical)[1:],
             f"{place}: wrong key": SigningKey(bytes(32)).sign(genesis_hash, domain, canonical),
             f"{place}: wrong network": sign(b"n" * 32, domain, canonical),
             f"{place}: wrong domain": sign(genesis_hash, other_domain, canonical),

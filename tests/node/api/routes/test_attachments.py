@@ -1,12 +1,13 @@
 """Attachment uploads and downloads: streaming, hash checks and quotas."""
 
 from collections.abc import AsyncIterator
+from io import BytesIO
 
 import aiohttp
 import pytest
 
 from tests.node.api.conftest import Node, Reply
-from tests.node.api.solo import QUOTA_BYTES, digest_of
+from tests.node.api.solo import ATTACHMENT_BYTES_MAX, QUOTA_BYTES, digest_of
 
 OCTETS = {"Content-Type": "application/octet-stream"}
 
@@ -16,12 +17,12 @@ async def upload(node: Node, raw: bytes, digest: str | None = None) -> Reply:
         "PUT",
         f"/v1/attachments/{digest or digest_of(raw)}",
         wallet=node.cast.clinician,
-        data=raw,
+        data=BytesIO(raw),
         headers=OCTETS,
     )
 
 
-@pytest.mark.parametrize("size", [0, 1, 1_000, 1 << 18, (1 << 19)])
+@pytest.mark.parametrize("size", [0, 1, 1_000, 1 << 18, ATTACHMENT_BYTES_MAX])
 async def test_download_returns_the_uploaded_bytes(node: Node, size: int) -> None:
     raw = b"\x07" * size
     assert (await upload(node, raw)).status == 201
@@ -39,7 +40,7 @@ async def test_upload_with_wrong_hash_is_not_stored(node: Node) -> None:
 
 
 async def test_oversize_upload_is_413(node: Node) -> None:
-    assert (await upload(node, bytes((1 << 19) + 1))).status == 413
+    assert (await upload(node, bytes(ATTACHMENT_BYTES_MAX + 1))).status == 413
 
 
 async def test_node_is_busy_when_the_quota_is_full(node: Node) -> None:
