@@ -39,7 +39,7 @@ from tests.ledger.harness import (
     record_of,
 )
 
-FIRST_STATE = "2b6b508f680291f1ff704672375eb5991c464066c348439d539cc97bfd3d70f0"
+FIRST_STATE = "1219516a12f09785191909387c2f3a21b9244fbaed9f02fae1e9f69d69f32914"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
@@ -238,7 +238,6 @@ def test_organization_owner_id_cannot_send(harness: Harness) -> None:
         transaction.valid_until_ms,
         transaction.actions,
         transaction.attachments,
-        (),
     )
     prepared = prepare(encoded(forged), harness.parameters)
     assert inadmissible(harness, prepared, harness.next_block) == "transaction.unknown_sender"
