@@ -37,11 +37,8 @@ _DELETED: Final = bytes(DIGEST_BYTES)
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(BUCKET_ENTRIES_MAX + 1)]
 _DIGESTS: Final = [slice(1 + at * DIGEST_BYTES, 1 + (at + 1) * DIGEST_BYTES) for at in range(ARITY)]
 """The byte range of each child's digest within a branch."""
-_DIGITS: Final = [
-    (byte, bytes((value >> shift) % ARITY for value in range(256)))
-    for byte in range(DIGEST_BYTES)
-    for shift in (4, 0)
-]
+_HALVES: Final = [bytes([(value >> shift) % ARITY for value in range(256)]) for shift in (4, 0)]
+_DIGITS: Final = [(byte, half) for byte in range(DIGEST_BYTES) for half in _HALVES]
 """For each level, the byte of a key's hash that selects the child, and the child for each value."""
 _HASHED_BYTES: Final = 1 + ARITY * DIGEST_BYTES
 _ADDRESS: Final = Struct(">Q")
