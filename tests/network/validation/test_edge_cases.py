@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from chain.errors import InvalidMessage
-from chain.ownership import attachment_hash
+from chain.ownership import attachment_hash, owned
 from chain.receipt import RECEIPT
 from chain.transaction import BODY, SIGNED
 from client.api import Client
@@ -221,7 +221,11 @@ class ScenarioRunner:
                     self._offered[spot.value] = hashed
                 self.harness.contents[hashed] = content
                 action = replaced(action, spot.steps, hashed)
-        return action
+        # `locations_of` yields only the first element of a list, but all need an owner tag.
+        rest, owner = Owners({}), self.owners.sender(sender)
+        rest.attachments = {each: owned(each, owner) for each in named if len(each) == 32}
+        tagged: Action = rest.replaced(action)
+        return tagged
 
     def _sealed(self, author: str, action: Action) -> bytes:
         """Returns the sealed category key for `action`."""
