@@ -28,6 +28,7 @@ from consensus.messages import (
 )
 from ledger.actions import ACTION
 from ledger.ids import member_owned, organization_owner
+from ledger.schema.consortium import StorageDeclare
 from ledger.schema.record import CategoryOpen
 from limits.usage import Producer
 from p2p.mesh import Channel
@@ -207,11 +208,13 @@ class ManyPrincipals(Flooder):
             member_owned(consortium._next_nonce(), self.me) for _ in range(self.principals)
         ]
         enrollments = [enroll_action(name, self.me) for name in self.names]
-        raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *enrollments)
         self.senders = cycle(self.names)
-        self.simulation.loop.call_later(
-            0.5, self.broadcast, TransactionBatch((TransactionItem(raw, ()),))
-        )
+        # One transaction with all of these keys would exceed the member's lowered shares.
+        for start in range(0, self.principals, 4):
+            actions = enrollments[start : start + 4]
+            raw = consortium.transaction(self.me, self.machine.clock.wall_ms(), *actions)
+            batch = TransactionBatch((TransactionItem(raw, ()),))
+            self.simulation.loop.call_later(0.5 + start / 100, self.broadcast, batch)
         self.simulation.loop.call_later(1, self.repeat)
 
     def flood(self) -> None:
@@ -231,7 +234,7 @@ class ManyPrincipals(Flooder):
             sender,
             nonce,
             self.machine.clock.wall_ms() + self.valid_ms,
-            tuple(ACTION.encode(each) for each in actions or [enroll_action(nonce, self.me)]),
+            tuple(ACTION.encode(each) for each in actions or [StorageDeclare(nonce * 2)] * 2),
             tuple(AttachmentRef(*each) for each in named),
         )
         key = SigningKey(sender.ljust(32, b"p"))
