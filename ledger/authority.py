@@ -7,7 +7,7 @@ from typing import Final
 from chain.errors import Rejected
 from chain.transaction import Approval
 from chain.types import PrincipalKind, Role
-from ledger.actions import Action
+from ledger.actions import kind_of
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
 from ledger.schema.care import ErasureAttest
@@ -21,7 +21,7 @@ from ledger.schema.identity import (
     PrincipalEntry,
 )
 from ledger.schema.succession import HandoverOffer
-from ledger.state import EntryReader
+from ledger.state import DecodedState, EntryReader
 from ledger.succession import acting_for, check_not_former
 
 TREATING_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic")
@@ -118,18 +118,33 @@ def was_suspended_since(state: EntryReader, member: str, at_ms: int) -> bool:
     return suspension is not None and at_ms <= suspension.decided_ms
 
 
+def is_restricted(state: DecodedState, sender: PrincipalEntry) -> bool:
+    """Returns True if `sender` is an app, or on the staff of a suspended or former member."""
+    if sender.kind == "app":
+        return True
+    return not state.is_empty(SUSPENSION.prefix) and _acts_for_suspended(state, sender)
+
+
+def check_may_send(state: EntryReader, sender: PrincipalEntry, actions: Sequence[bytes]) -> None:
+    """Raises `Rejected` if `sender` is restricted, unless the encoded `actions` are all duties of a
+    suspended member."""
+    if _acts_for_suspended(state, sender):
+        check_not_former(state, sender.organization, "sender")
+        if not all(kind_of(action) in ALLOWED_WHILE_SUSPENDED for action in actions):
+            raise Rejected("organization.suspended", "sender")
+    if sender.kind == "app":
+        raise Rejected("sender.wrong_kind", "actions[0].type")
+
+
 def check_may_sign(
-    request: Request, actions: Sequence[Action], approvals: Sequence[Approval]
+    request: Request, actions: Sequence[bytes], approvals: Sequence[Approval]
 ) -> None:
     """Rejects a transaction signed or co-signed for a suspended organization or a former member,
     or sent by staff whose keys a restore has blocked."""
     # Signatures are checked against the state before the block, which may contain a restore.
     if is_blocked(request.state, request.principal):
         raise Rejected("principal.blocked", "sender")
-    if _acts_for_suspended(request.state, request.principal):
-        check_not_former(request.state, request.principal.organization, "sender")
-        if not all(isinstance(action, ALLOWED_WHILE_SUSPENDED) for action in actions):
-            raise Rejected("organization.suspended", "sender")
+    check_may_send(request.state, request.principal, actions)
     for index, approval in enumerate(approvals):
         entry = PRINCIPAL.get(request.state, approval.principal)
         if entry is not None and _acts_for_suspended(request.state, entry):

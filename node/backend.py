@@ -121,8 +121,9 @@ class Backend(Protocol):
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
         """Waits for the transaction to commit. Returns None after `timeout_s`.
 
-        Raises `InvalidMessage` if it hits a defect or a parameter change invalidates it, and `Busy`
-        if the node is overloaded. If it expires or is evicted from the mempool, the wait times out.
+        Raises `InvalidMessage` if it hits a defect or a parameter change invalidates it, `Rejected`
+        if its sender is suspended, and `Busy` if the node is overloaded. If it expires or is
+        evicted from the mempool, the wait times out.
         """
 
     def pending(self, transaction_id: bytes) -> bool:

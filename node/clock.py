@@ -15,6 +15,9 @@ class Clock(Protocol):
     def wall_ms(self) -> int:
         """Returns milliseconds since 1970-01-01 UTC."""
 
+    def cpu_s(self) -> float:
+        """Returns the calling thread's CPU time. Compare values only within one blocking call."""
+
 
 class SystemClock:
     """The operating system's clocks. `offset_ms` skews the wall clock for testing."""
@@ -27,6 +30,9 @@ class SystemClock:
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000 + self._offset_ms
+
+    def cpu_s(self) -> float:
+        return time.thread_time()
 
 
 def next_block_ms(wall_ms: int, tip: Header) -> int:

@@ -123,7 +123,7 @@ class NodeBackend:
         try:
             parts.mempool.add(entry)
         except (Busy, InvalidMessage) as error:
-            if self.store.find_transaction(entry.id) is not None:
+            if self.store.is_recent(entry.id):
                 return entry.id  # It was committed while it was checked.
             parts.metrics.refused.labels(code=error.code).inc()
             return error
@@ -131,7 +131,12 @@ class NodeBackend:
         return entry.id
 
     async def committed(self, transaction_id: bytes, timeout_s: float) -> Committed | None:
-        commit = self._find_commit(transaction_id)
+        commit = None
+        if not (self.pending(transaction_id) or self.store.is_recent(transaction_id)):
+            # It may have been committed long ago, and that search takes longer as the chain grows.
+            commit = await self.in_thread(partial(self._find_commit, transaction_id))
+        if commit is None and self.store.is_recent(transaction_id):
+            commit = self._find_commit(transaction_id)
         if commit is not None:
             return commit
         if transaction_id in self._node.parts.mempool.banned.ids:

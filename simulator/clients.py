@@ -85,7 +85,7 @@ class Clients:
             return
         try:
             place = await backend.committed(submission.id, RECEIPT_TIMEOUT_S)
-        except (InvalidMessage, Busy) as error:
+        except (InvalidMessage, Rejected, Busy) as error:
             submission.state, submission.error = "rejected", error.code
             return
         except (OSError, StoreProblem) as problem:

@@ -124,10 +124,11 @@ class BlockReader:
         raw = self._pairs.get(keyspace.HEIGHT_OF_BLOCK + block_hash)
         return None if raw is None else int.from_bytes(raw, "big")
 
-    def find_transaction(self, transaction_id: bytes) -> tuple[int, int] | None:
-        """Returns a committed transaction's block height and index in that block, or None."""
+    def find_transaction(self, transaction_id: bytes, skip: int = 0) -> tuple[int, int] | None:
+        """Returns a committed transaction's block height and index in that block, or None. The
+        search may leave out the blocks with the chain's first `skip` transactions."""
         latest = self.transactions_count() // ERA_TRANSACTIONS
-        for era in range(latest, -1, -1):
+        for era in range(latest, skip // ERA_TRANSACTIONS - 1, -1):
             raw = self._pairs.get(keyspace.transaction(era, transaction_id))
             if raw is not None:
                 return _POSITION.unpack(raw)

@@ -49,6 +49,9 @@ class RecentIds:
         self._current: Pages = {}
         self._previous: Pages = {}
         self._full_at_ms: int | None = None
+        self.forgotten = 0
+        """How many of the chain's first transactions the filter does not cover."""
+        self.current_count = self._previous_count = 0
 
     def add(self, ids: Iterable[bytes], timestamp_ms: int) -> None:
         """Records a block's transaction IDs as recently committed. Timestamps must increase."""
@@ -56,9 +59,12 @@ class RecentIds:
             self._full_at_ms = timestamp_ms + self.window_ms
         elif timestamp_ms >= self._full_at_ms:
             self._previous, self._current = self._current, {}
+            self.forgotten += self._previous_count
+            self._previous_count, self.current_count = self.current_count, 0
             self._full_at_ms = timestamp_ms + self.window_ms
         present, shift = self._current, self._shift
         for each in ids:
+            self.current_count += 1
             position = int.from_bytes(each[:8], "big") >> shift
             page = present.get(position >> _PAGE_BITS)
             if page is None:
@@ -234,13 +240,16 @@ class LedgerStore(BlockReader):
             assert self._tip is not None, "the store has no genesis block"
             time_ms = self._tip.header.timestamp_ms
             recent.add(self.transaction_ids_since(time_ms - window_ms), time_ms)
+            recent.forgotten = self._count - recent.current_count
             self._recent = recent
 
     def is_recent(self, transaction_id: bytes) -> bool:
         recent = self._recent
         if recent is not None and not recent.may_contain(transaction_id):
             return False
-        return self.find_transaction(transaction_id) is not None
+        # A false positive of the filter must not cost a search of the whole chain.
+        skip = 0 if recent is None else recent.forgotten
+        return self.find_transaction(transaction_id, skip) is not None
 
     def genesis(self) -> bytes | None:
         return self._all.get(keyspace.GENESIS)

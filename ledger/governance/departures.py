@@ -9,6 +9,7 @@ from chain.errors import Rejected
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
 from ledger.governance.decisions import is_void, require_proposal
 from ledger.governance.membership import is_validator
+from ledger.governance.rates import WHILE_SUSPENDED
 from ledger.identity import recoveries
 from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
@@ -94,6 +95,8 @@ def offer(request: Request, action: HandoverOffer) -> None:
     if request.member != subject.organization:
         raise Rejected("handover.not_party", "proposal")
     _check_complete(request.state, subject, action.keys, "keys")
+    if is_organization_suspended(request.state, request.member):
+        WHILE_SUSPENDED.charge(request, "type")
     HANDOVER.put(request.state, action.proposal, entry=HandoverEntry(action.keys, action.sealed))
 
 

@@ -6,7 +6,7 @@ from chain.errors import Rejected
 from chain.genesis import MEMBERS_MAX, Member, prefixes_overlap
 from ledger.authority import is_organization_suspended, organization_of
 from ledger.governance.membership import check_node_unique, check_removable, is_validator, remove
-from ledger.governance.rates import RATES
+from ledger.governance.rates import RESET_BY_RESTORE
 from ledger.identity.principals import check_unused
 from ledger.identity.rekeying import check_key_unused, install_key
 from ledger.ids import organization_owner
@@ -131,7 +131,7 @@ def restore(request: Request, subject: OrganizationRestore) -> None:
     change = KeyChangeEntry(request.block.timestamp_ms)
     KEY_CHANGE.put(state, organization_owner(member), entry=change)
     _add_principals(state, card, generation)
-    for rate in RATES:
+    for rate in RESET_BY_RESTORE:
         RECENT_ACTIONS.put(state, rate.name, member, entry=None)
     ORGANIZATION.put(state, member, entry=replace(organization_of(state, member), node=card.node))
     # Transactions sealed to the old key before this block can still be committed until they expire.

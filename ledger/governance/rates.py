@@ -41,5 +41,10 @@ KEY_CHANGES: Final = Rate("consensus-key", 4, "node.too_many_key_changes")
 """The rate limit on validator key changes, each of which makes every later receipt larger."""
 PROPOSALS: Final = Rate("proposal", 100, "proposal.too_many")
 """How many proposals a member may open in 30 days. Each takes the time of all administrators."""
-RATES: Final = (KEY_CHANGES, PROPOSALS)
-"""All rate limits. A restore resets the member's counts, as stolen keys may have used them up."""
+WHILE_SUSPENDED: Final = Rate("while-suspended", 10, "organization.too_many_duties")
+"""How often a suspended member may declare its object store or offer its keys. It could otherwise
+repeat these two actions to fill the chain."""
+RATES: Final = (KEY_CHANGES, PROPOSALS, WHILE_SUSPENDED)
+"""All rate limits."""
+RESET_BY_RESTORE: Final = (KEY_CHANGES, PROPOSALS)
+"""The limits on an active member, which a restore resets, as stolen keys may have used them up."""

@@ -9,7 +9,7 @@ from typing import BinaryIO, Final
 
 from chain.block import Header, result_tree
 from chain.certificate import check_certificate
-from chain.errors import InvalidMessage
+from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis
 from chain.history import HistoryProof
 from chain.lineage import Checkpoint, recovered
@@ -130,7 +130,7 @@ def _replay(
             executed = _check_block(entry, genesis, store, executor, recovered(checkpoint))
             if checkpoint is not None:
                 checkpoint.check_header(entry.block.header)
-        except InvalidMessage as error:
+        except (InvalidMessage, Rejected) as error:
             raise _invalid_block(height, describe_invalid(error)) from None
         except InvalidBlock as error:
             raise _invalid_block(height, str(error)) from None

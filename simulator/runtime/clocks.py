@@ -6,11 +6,13 @@ from functools import partial
 from random import Random
 from typing import Any, Final, TypeVar
 
-from simulator.runtime.loop import VirtualLoop
+from simulator.runtime.loop import OWNER, VirtualLoop
 from simulator.runtime.power_loss import Power
-from simulator.runtime.processor import Processor
+from simulator.runtime.processor import SIGNATURE_BYTES, Processor
 
 T = TypeVar("T")
+SIGNATURE_S: Final = 100e-6
+"""The CPU time that a simulated clock shows for one signature."""
 EPOCH_MS: Final = 1_700_000_000_000
 """The Unix time at which every simulation starts, in milliseconds."""
 
@@ -34,6 +36,10 @@ class MachineClock:
 
     def wall_ms(self) -> int:
         return self._drifted_ms() + self.offset_ms
+
+    def cpu_s(self) -> float:
+        owner = OWNER.get()
+        return 0.0 if owner is None else owner.unpaid_bytes * SIGNATURE_S / SIGNATURE_BYTES
 
     def latest_ms(self) -> int:
         """Returns an upper bound on the wall times that this clock has shown."""

@@ -107,6 +107,9 @@ class WallClock:
     def monotonic_s(self) -> float:
         return self.clock.now_s
 
+    def cpu_s(self) -> float:
+        return 0.0
+
     def wall_ms(self) -> int:
         return self.clock.now_ms
 

@@ -265,7 +265,6 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("admin-b", vote("in")),
             harness.prepared("admin-r", vote("in")),
             harness.prepared("admin-r", vote("in", "for", ready(harness, "regulator"))),
-            harness.prepared("admin-w", announcement(harness, "wholesaler", 1)),
             harness.prepared("admin-b", recount("in")),
         ],
         [

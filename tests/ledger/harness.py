@@ -8,6 +8,7 @@ from itertools import count
 from msgspec.structs import replace
 
 from chain.block import Result
+from chain.errors import Rejected
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import SigningKey
 from chain.transaction import (
@@ -22,7 +23,7 @@ from chain.transport import transport_certificate
 from chain.types import PrincipalKind, Role
 from ledger import queries
 from ledger.actions import ACTION, Action
-from ledger.execute import BlockContext, Execution, execute
+from ledger.execute import BlockContext, Execution, admissible, execute
 from ledger.genesis import genesis_writes
 from ledger.ids import member_owned, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
@@ -208,8 +209,15 @@ class Harness:
         *actions: Action,
         approvals: Sequence[tuple[str, SigningKey]] = (),
     ) -> Result:
-        """Commits a transaction in the next block and returns its result."""
-        (result,) = self.commit(self.prepared(sender, *actions, approvals=approvals)).results
+        """Commits a transaction in the next block and returns its result. If the sender may not
+        send it, the block stays empty, and the result is the node's reason for refusing it."""
+        prepared = self.prepared(sender, *actions, approvals=approvals)
+        try:
+            admissible(self.state, self.next_block, prepared)
+        except Rejected as error:
+            self.commit()
+            return Result(error.code, error.field)
+        (result,) = self.commit(prepared).results
         return result
 
     def bars(self, action: Action, *senders: str) -> bool:

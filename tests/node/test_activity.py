@@ -19,6 +19,9 @@ class Clock:
     def monotonic_s(self) -> float:
         return self.now_s
 
+    def cpu_s(self) -> float:
+        return 0.0
+
     def wall_ms(self) -> int:
         return round((self.now_s + self.offset_s) * 1_000)
 

@@ -2,6 +2,7 @@
 
 from hashlib import sha256
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -60,3 +61,19 @@ def test_a_transaction_of_any_era_is_found(chain: Chain, monkeypatch: pytest.Mon
     eras = {key[1:5] for key, _ in chain.store._all.scan(keyspace.TRANSACTION, b"u")}
     assert len(eras) == 3
     assert ERA_TRANSACTIONS > 1_000, "a lookup costs one read per era"
+
+
+def test_false_positive_reads_only_recent_eras(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("storage.blocks.ERA_TRANSACTIONS", 1)
+    keys = Mock(wraps=keyspace.transaction)
+    monkeypatch.setattr(keyspace, "transaction", keys)
+    for number in range(12):
+        if number % 6 == 0:
+            chain.store.remember_recent(0)
+        chain.grow({}, (b"%d" % number,))
+        assert chain.store.is_recent(IDS[number])
+        keys.reset_mock()
+        assert not chain.store.is_recent(IDS[number][:8] + bytes(24))
+        assert keys.call_count <= 3

@@ -107,7 +107,7 @@ def test_members_suspend_and_reinstate_another(harness: Harness) -> None:
     assert sorted(each.organization for each in votes) == ["hospital-a", "regulator", "wholesaler"]
 
 
-def test_deciding_vote_takes_effect_within_its_block(harness: Harness) -> None:
+def test_suspension_applies_within_its_block_and_reinstatement_after_it(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r"))
     execution = harness.commit(
         harness.prepared("doctor-b", access("1", RECORD, cited=FOR_B)),
@@ -116,12 +116,20 @@ def test_deciding_vote_takes_effect_within_its_block(harness: Harness) -> None:
     )
     assert execution.results == (OK, OK, SUSPENDED)
     decide(harness, reinstatement("in", "hospital-b"), ("admin-a", "admin-r"))
-    execution = harness.commit(
-        harness.prepared("doctor-b", access("3", RECORD, cited=FOR_B)),
-        harness.prepared("admin-w", vote("in")),
-        harness.prepared("doctor-b", access("4", RECORD, cited=FOR_B)),
-    )
-    assert execution.results == (SUSPENDED, OK, OK)
+    deciding = harness.prepared("admin-w", vote("in"))
+    read = harness.prepared("doctor-b", access("3", RECORD, cited=FOR_B))
+    with pytest.raises(InvalidMessage, match=r"organization\.suspended at transactions\[1\]"):
+        harness.commit(deciding, read)
+    assert harness.commit(deciding).results == harness.commit(read).results == (OK,)
+
+
+def test_suspended_member_cannot_repeat_a_duty_without_end(harness: Harness) -> None:
+    decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r", "admin-w"))
+    for _ in range(10):
+        assert harness.submit("admin-b", StorageDeclare(None)) == OK
+    with pytest.raises(InvalidMessage) as caught:
+        harness.commit(harness.prepared("admin-b", StorageDeclare(None)))
+    assert caught.value.code == "organization.too_many_duties"
 
 
 def test_rejected_vote_has_no_effect(harness: Harness) -> None:

@@ -12,6 +12,7 @@ from ledger.governance import rates
 from ledger.prepare import check_embedded_signatures
 from ledger.rules import weight_of
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
+from ledger.schema.consortium import StorageDeclare
 from ledger.schema.identity import (
     KeyLease,
     KeyRotate,
@@ -127,7 +128,8 @@ def test_deciding_vote_does_the_same_work_however_much_the_thief_enrolled() -> N
 def test_thief_cannot_act_in_the_deciding_block_or_cosign_later(harness: Harness) -> None:
     suspend(harness)
     assert decide(harness, restoration("p", A, CARD), OTHERS[:-1]) == OK
-    block = harness.prepared(OTHERS[-1], vote("p")), harness.prepared("admin-a", enrollment("late"))
+    duty = harness.prepared("admin-a", StorageDeclare(None))
+    block = harness.prepared(OTHERS[-1], vote("p")), duty
     assert harness.commit(*block).results == (OK, Result("principal.blocked", "sender"))
     approved = [("admin-a", key("admin-a"))]
     result = harness.submit("admin-b", enrollment("x"), approvals=approved)
