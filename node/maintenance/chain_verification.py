@@ -130,7 +130,7 @@ def _replay(
             executed = _check_block(entry, genesis, store, executor, recovered(checkpoint))
             if checkpoint is not None:
                 checkpoint.check_header(entry.block.header)
-        except (InvalidMessage, Rejected) as error:
+        except InvalidMessage as error:
             raise _invalid_block(height, describe_invalid(error)) from None
         except InvalidBlock as error:
             raise _invalid_block(height, str(error)) from None
@@ -190,7 +190,10 @@ def _check_signed(
     prepared: Prepared, context: BlockContext, genesis: Genesis, store: LedgerStore, field: str
 ) -> None:
     covered = signing_payload(prepared.signed, genesis.hash)
-    keys = admissible(decoded(store.state), context, prepared)
+    try:
+        keys = admissible(decoded(store.state), context, prepared)
+    except Rejected as error:
+        raise InvalidMessage(error.code, field) from None
     if not any(verdicts([Claim(key, prepared.signature, covered) for key in keys])):
         raise InvalidMessage("transaction.wrong_signature", field)
     check_embedded_signatures(prepared, genesis.hash)

@@ -16,13 +16,14 @@ import pytest
 
 from chain.block import Block
 from chain.certificate import Certificate, Seal
+from chain.errors import Rejected
 from chain.genesis import Genesis
 from chain.readiness import Readiness, sign_readiness
 from chain.transaction import BODY, SIGNED
 from ledger import queries
 from ledger.actions import kind_of
 from ledger.codes import REJECTIONS
-from ledger.execute import Execution
+from ledger.execute import Execution, admissible
 from ledger.governance.queries import proposal as proposal_of
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
@@ -120,8 +121,13 @@ class Recorder(EdgeCaseHarness):
         for step in steps:
             code = self.outcome(step)
             if code in REJECTIONS and code not in self._codes:
+                prepared = prepare(self.signed(step), self.parameters)
+                try:
+                    admissible(self.state, self.next_block, prepared)
+                except Rejected:
+                    continue  # No block may contain it, because its sender may not send it.
                 self._codes.add(code)
-                self.commit(prepare(self.signed(step), self.parameters))
+                self.commit(prepared)
 
     def decide(self, proposal, shown=()) -> None:
         """Has all eligible members vote until the proposal is decided."""
