@@ -1,17 +1,22 @@
 """Until the members activate its rules, newer software decodes exactly like older software."""
 
+from hashlib import sha256
 from itertools import product
 from typing import Annotated, Literal
 
 import pytest
-from msgspec import Meta
+from msgspec import Meta, inspect, structs
 
 from chain.codec import Codec, Record, pack
 from chain.errors import InvalidMessage
+from chain.genesis import GENESIS
+from chain.transaction import BODY, SIGNED
 from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
+FINGERPRINTS = {1: "b4f08e1361c0a855"}
+"""Identifies the input that each rules version decodes. A released entry must never change."""
 
 
 class OldItem(Record, frozen=True):
@@ -57,3 +62,25 @@ def test_additions_are_hidden_at_every_depth(monkeypatch: pytest.MonkeyPatch) ->
 def test_the_software_has_the_current_and_the_previous_rules() -> None:
     current = max(RULE_SETS)
     assert set(RULE_SETS) == {max(1, current - 1), current}
+
+
+def layout(part: object) -> object:
+    """Returns a type's fields, defaults, values and limits at every depth, without class names."""
+    if isinstance(part, inspect.UnionType):
+        return sorted(repr(layout(each)) for each in part.types)
+    if isinstance(part, inspect.Type | inspect.Field):
+        details = (layout(it) for name, it in structs.asdict(part).items() if name != "cls")
+        return [type(part).__name__, *details]
+    if isinstance(part, tuple):
+        return [layout(each) for each in part]
+    return part
+
+
+@pytest.mark.parametrize("version", RULE_SETS)
+def test_every_addition_is_listed(version: int) -> None:
+    codecs = [in_version(each, version) for each in (GENESIS, SIGNED, BODY)]
+    types = inspect.multi_type_info(each.shape for each in (*codecs, RULE_SETS[version].actions))
+    assert sha256(repr(layout(types)).encode()).hexdigest()[:16] == FINGERPRINTS.get(version), (
+        f"rules {version} now decode other input, so nodes would disagree during an upgrade; list "
+        "the change in ADDITIONS, or update FINGERPRINTS if these rules are not released yet"
+    )

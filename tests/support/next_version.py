@@ -1,15 +1,65 @@
 """A hypothetical next software version, with version 2 of the rules, wire format and store.
 
-`next_release` runs it as a program, and also adds a parameter, a field and a role.
+    python -m tests.support.next_version run --dir DIR
 
-Its rules add one action and one stricter check, its
-transaction batches add one field, and its store adds one key.
+Its rules add one action and one stricter check, its transaction batches add one field, and its
+store adds one key. As a program, it also adds a parameter, a role, and a field of an action and of
+a stored entry. A class cannot gain a field at run time, so the program edits the product's source
+as it is imported. `EDITS` is all that a real release would have to write for these additions.
 """
 
+# ruff: noqa: E402 - the edits must precede the product's imports
+
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from importlib import import_module
+from importlib.machinery import SourceFileLoader
+from types import CodeType
 from typing import Final
 from unittest.mock import patch
+
+EDITS: Final = {
+    "chain.types": {'    "research",\n': '    "biobank",\n'},
+    "chain.genesis": {
+        "    rules_version: Positive = 1\n": "    bulletins_max: Unsigned = 1_000\n",
+        "PARAMETER_RANGES: Final = {\n": '    "bulletins_max": Range(1, 9_999, "a limit"),\n',
+    },
+    "ledger.schema.identity": {
+        "    kind: StaffKind\n    signing_key: PublicKey\n    encryption_key: EncryptionKey\n": (
+            "    ward: Unsigned = 0\n"
+        ),
+        "    gateway: bool = False\n": "    ward: Unsigned = 0\n",
+    },
+    "ledger.identity.principals": {
+        "        request.principal.generation,\n": "        ward=action.ward,\n"
+    },
+    "ledger.additions": {
+        "...]]] = {}\n": """
+from chain.genesis import Parameters
+from chain.types import Role
+from ledger.schema.identity import PrincipalEnroll
+ADDITIONS[2] = ((Parameters, "bulletins_max"), (PrincipalEnroll, "ward"), (Role, "biobank"))
+"""
+    },
+}
+"""By module, the text to insert after each piece of its source."""
+_GET_CODE: Final = SourceFileLoader.get_code
+
+
+def _edited_code(loader: SourceFileLoader, module: str) -> CodeType | None:
+    if module not in EDITS:
+        return _GET_CODE(loader, module)
+    source = loader.get_source(module) or ""
+    for before, added in EDITS[module].items():
+        assert source.count(before) == 1, f"{module} must contain {before!r} once"
+        source = source.replace(before, before + added)
+    return compile(source, loader.path, "exec")
+
+
+if __name__ == "__main__":
+    assert not EDITS.keys() & sys.modules.keys()
+    patch.object(SourceFileLoader, "get_code", _edited_code).start()
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
@@ -101,3 +151,8 @@ def installed() -> Iterator[None]:
         ):
             stack.enter_context(change)
         yield
+
+
+if __name__ == "__main__":
+    with installed():
+        import_module("medlock.__main__").main()

@@ -32,7 +32,7 @@ from tests.support.waiting import TIMEOUT_S, async_until
 A, B, MANUFACTURER, WHOLESALER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[3]
-OLD_VERSION, NEXT_VERSION = "", "tests.support.next_release"
+OLD_VERSION, NEXT_VERSION = "", "tests.support.next_version"
 """The modules that turn the product into each version (see `zygote.program`)."""
 POLL_S = 0.2
 PAUSE_S = 0.8

@@ -2,7 +2,7 @@
 member, through the command line and under load.
 
 The tests share one network, and each continues where the previous one ended. The next software
-version is `tests.support.next_release`.
+version is `tests.support.next_version`.
 """
 
 import shutil
