@@ -67,7 +67,7 @@ def verify_chain(
 ) -> VerifiedChain:
     """Verifies an exported chain by executing it from `genesis`. `progress` gets the bytes read.
 
-    An export that ends before `checkpoint` needs the `history` proof for its last block. Raises
+    The `history` proof for its last block confirms an export that ends before `checkpoint`. Raises
     `VerificationFailed` for the first block that is invalid or contradicts the checkpoint, or
     `UpgradeRequired` if the chain needs newer software.
     """
@@ -80,22 +80,10 @@ def verify_chain(
     found = execute_export(ChainReader(chunks()), genesis, checkpoint)
     if checkpoint is None:
         return found
-    height = found.header.height
     try:
-        confirmed = checkpoint.confirms(found.header, history)
+        return replace(found, confirmed=checkpoint.confirms(found.header, history))
     except InvalidMessage as error:
-        raise _invalid_block(height, describe_invalid(error)) from None
-    # A forger could otherwise end the export just before the first block that would expose it.
-    if not confirmed and height < checkpoint.header.height:
-        raise VerificationFailed(
-            f"the export ends at block {height}, and nothing links it to the later checkpoint",
-            why="former validators can sign other blocks for their own term",
-            fix=(
-                f"run medlock chain history {height} with this checkpoint and pass the file as "
-                "--history, or pass only --genesis to rely on the validators' keys"
-            ),
-        )
-    return replace(found, confirmed=confirmed)
+        raise _invalid_block(found.header.height, describe_invalid(error)) from None
 
 
 def execute_export(

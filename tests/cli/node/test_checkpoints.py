@@ -88,9 +88,10 @@ def test_history_proof_tells_an_old_block_from_a_forgery_of_its_validators(
     ):
         failure = verify(chain, proof)
         assert (failure.code, cause in failure.error["cause"]) == (7, True)
-    unproven = verify(forged)
-    advice = unproven.document["assumption"] if group == "receipt" else unproven.error["fix"]
-    assert "medlock chain history 2" in advice
+    for chain in (old, forged):
+        unproven = verify(chain).document
+        assert unproven["confirmed"] is False
+        assert "medlock chain history 2" in unproven["assumption"]
 
 
 @pytest.mark.parametrize(

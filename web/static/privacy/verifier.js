@@ -146,18 +146,15 @@ export async function readHistory(file) {
 
 /**
  * Returns whether hashes alone link a verified file to the checkpoint, like `Checkpoint.confirms`.
- * Throws a `Problem` if `proof` is invalid, shows another block, or is missing for an export that
- * ends before the checkpoint.
+ * Throws a `Problem` if `proof` is invalid or shows another block.
  * @param {Checkpoint} checkpoint @param {Verified} verified @param {HistoryProof} [proof]
  */
-export async function confirms(checkpoint, { block, chain }, proof) {
+export async function confirms(checkpoint, { block }, proof) {
   const known = checkpoint.at(-1);
   const place = `block ${block.height}`;
   if (!proof) {
     if (!known) return false;
-    const isNamed = equal(block.hash, known.hash) || equal(block.hash, known.parent);
-    need(isNamed || !chain || block.height > known.height, "proof.needs_history", place);
-    return isNamed;
+    return equal(block.hash, known.hash) || equal(block.hash, known.parent);
   }
   need(known, "proof.unrelated_history", "checkpoint");
   const [earlier, later] = [block, known].sort((one, other) => one.height - other.height);
@@ -453,34 +450,6 @@ async function climb(leaf, siblings, lefts) {
     digest = await sha256(concat([1], ...pair));
   }
   return digest;
-}
-
-/**
- * Returns the hash of a state key's value, or null if the proof shows that the key is absent, like
- * `chain/state_proof.py`. Throws a `Problem` unless the proof leads to the state root.
- * @param {unknown} proof @param {Bytes} key @param {Bytes} root
- */
-export async function verifyStateProof(proof, key, root) {
-  const [bucket, siblings] = array(proof, 2);
-  const path = hex(await sha256(key));
-  const [entries, levels] = [bytes(bucket).length / 64, array(siblings).length];
-  need(Number.isInteger(entries) && entries <= 128 && levels <= 64, "proof.malformed", "size");
-  let value = null;
-  let previous = "";
-  for (let start = 0; start < bucket.length; start += 64) {
-    const found = hex(bucket.subarray(start, start + 32));
-    need(previous < found && found.startsWith(path.slice(0, levels)), "proof.changed", "bucket");
-    if (found === path) value = bytes(bucket.slice(start + 32, start + 64));
-    previous = found;
-  }
-  let digest = await sha256(concat([0], bucket));
-  for (const [height, each] of array(siblings).entries()) {
-    const others = bytes(each, 15 * 32);
-    const offset = 32 * parseInt(path[levels - 1 - height], 16);
-    digest = await sha256(concat([1], others.slice(0, offset), digest, others.slice(offset)));
-  }
-  need(equal(digest, root), "proof.changed", "state root");
-  return value;
 }
 
 /**
