@@ -1,6 +1,6 @@
 """The codec accepts exactly one encoding per value, and its errors name the field."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgpack
 import pytest
@@ -193,6 +193,19 @@ def test_errors_never_echo_the_input(value: object) -> None:
     refused = decode_error(bytes([FORMAT_VERSION]) + msgpack.packb(value))
     assert "MARISOL" not in f"{refused} {refused.cause} {refused.field}"
     assert refused.cause
+
+
+@pytest.mark.parametrize("path", ["[1][7]", ".MARISOL", f"[{'9' * 5_000}]"], ids=len)
+def test_quoted_input_cannot_pose_as_the_path_of_an_error(path: str) -> None:
+    def field(shape: object, value: object) -> str:
+        with pytest.raises(InvalidMessage) as caught:
+            Codec(shape, name="it", bytes_max=9_000).decode(b"\1" + msgpack.packb(value))
+        return caught.value.field
+
+    for text in (f"x - at `${path}", f"x` - at `${path}`"):
+        assert field(Leaf | Branch, [text]) == field(Leaf | Branch, ["x"])
+        assert field(Literal["a"], text) == "it"
+        assert field(tuple[Settings, ...], [{text: 1}]) == "it[0]"
 
 
 class GrownLeaf(Leaf, frozen=True, tag="leaf"):
