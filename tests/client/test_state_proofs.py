@@ -218,6 +218,11 @@ async def test_state_proof_must_continue_from_the_checkpoint(
     if code is None:
         saying(node, to_document(HistoryProof(height, header.hash, 7, tree.path(height))))
         assert (await api.state(KEY, harness.genesis, checkpoint)).value == VALUE
+        fork = MerkleTree([bytes(32)] * 7)
+        saying(node, proofs.document(history_root=fork.root))
+        saying(node, to_document(HistoryProof(height, bytes(32), 7, fork.path(height))))
+        with pytest.raises(NotVerified, match=r"checkpoint\.contradicted"):
+            await api.state(KEY, harness.genesis, checkpoint)
     else:
         with pytest.raises(NotVerified, match=code):
             await api.state(KEY, harness.genesis, checkpoint)
