@@ -57,8 +57,8 @@ def _edited_code(loader: SourceFileLoader, module: str) -> CodeType | None:
     return compile(source, loader.path, "exec")
 
 
-if __name__ == "__main__":
-    assert not EDITS.keys() & sys.modules.keys()
+# A program or a zygote imports this module before the product. Under pytest, it is too late.
+if EDITS.keys().isdisjoint(sys.modules):
     patch.object(SourceFileLoader, "get_code", _edited_code).start()
 
 from chain.codec import Codec, Record
