@@ -34,6 +34,7 @@ from ledger.schema.identity import VALIDATOR_SET
 from node.blocks import engine as node_engine
 from node.blocks.chain_file import ChainEntry
 from node.blocks.execution import Executor, InvalidBlock
+from node.blocks.overrides import VoteOverride, accept_loss
 from node.blocks.receipts import ReceiptWriter
 from node.maintenance.chain_verification import verify_chain
 from node.operator.errors import (
@@ -304,6 +305,28 @@ def test_signer_is_bound_to_one_statement_until_the_chain_continues(network: Sim
     commit(network, "b", *"acd")
     lose(network, "d")
     commit(network, "a", *"bc")
+
+
+def test_signer_can_start_over_if_a_survivor_is_lost_before_signing() -> None:
+    with Simulation(6) as network:
+        network.start()
+        commit(network, *"abcdef")
+        lose(network, "def")
+        sign_and_reboot(network, "a", statement_of(network, "a", "def"))
+        network.start("d")
+        lose(network, "c")
+        with pytest.raises(RecoveryRefused, match="already signed"):
+            statement_of(network, "abd", "cef")
+        network.crash("a")
+        machine = network.machines["a"]
+        votes = machine.vote_store(machine.device)
+        votes.forget()
+        accept_loss(votes, VoteOverride(0, "Ada", "c is lost too", "forgotten", 1))
+        network.start("a")
+        network.advance(8)
+        check_peers(seen_by(network, "a"), "a", None, "cef")
+        install(network, statement_of(network, "abd", "cef"), "abd")
+        commit(network, *"abd")
 
 
 def test_first_signer_must_reach_every_survivor(network: Simulation) -> None:
