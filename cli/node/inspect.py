@@ -6,6 +6,7 @@ import click
 
 from cli.arguments import node_directory
 from cli.output import Bar, json_option, lines, print_document
+from gateway.inspection import inspect_gateway
 from node.maintenance.inspection import STEPS, inspect_directory
 from node.operator.directory import Directory
 from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
@@ -14,7 +15,7 @@ from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
 @click.command()
 @node_directory
 @click.option(
-    "--deep", is_flag=True, help="Also read the whole chain, the keys and all attachments."
+    "--deep", is_flag=True, help="Also read all blocks, keys, attachments and gateway files."
 )
 @json_option
 def inspect(path: Path, *, deep: bool) -> int:
@@ -26,6 +27,8 @@ def inspect(path: Path, *, deep: bool) -> int:
         raise NotANodeDirectory(f"{path} is not a node directory: node.toml is missing")
     with Bar("Inspecting", STEPS) as bar:
         parts = inspect_directory(directory, bar.to, deep=deep)
+        if deep:
+            parts += inspect_gateway(directory)
     document = {
         part.name: {"intact": part.problem is None, "problem": part.problem, **part.found}
         for part in parts

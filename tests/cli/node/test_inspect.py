@@ -1,10 +1,14 @@
 """`medlock inspect --deep` finds a flipped bit in each kind of file that a node stores."""
 
+import os
 import shutil
 from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
 
+from gateway.gateway import LOCAL_LOG_KEY
+from gateway.keys.vault import open_vault
+from gateway.records.local_log import LocalLog
 from node.assembly import begin_chain
 from node.operator.directory import Directory
 from storage import keyspace
@@ -30,6 +34,10 @@ DAMAGE = {
     "attachments/index/*.log": ("attachments", OLD),
     "attachments/packs/*": ("attachments", OLD),
     "attachments/large/*": ("attachments", None),
+    "keys/gateway.key": ("gateway", None),
+    "gateway/gateway.db": ("database", None),
+    "gateway/local.log": ("local_log", b"MLLOCAL"),
+    "gateway/local.mark": ("local_log", b"MLMARK"),
 }
 """Maps files to the part that they belong to, and the bytes to damage (by default, the middle)."""
 
@@ -42,6 +50,18 @@ def add_old_entries(database: Path) -> None:
                 (keyspace.transaction(0, bytes([number])), value.ljust(8_192))
                 for number, value in enumerate((b"", b"", OLD, b"", b""))
             )
+
+
+def add_gateway(directory: Directory) -> None:
+    passphrase = directory.passphrase(directory.load_config({}, {}).config)
+    with closing(open_vault(directory.path, passphrase, bytes(16), os.urandom)) as vault:
+        LocalLog(directory.path / "gateway", vault.derive(LOCAL_LOG_KEY)).close()
+        with vault.database.writing() as rows:
+            rows.run("INSERT INTO category_key VALUES (1, x'', x'', x'', 0, ?)", [OLD * 10_000])
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    return {each: each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
 def flipped(raw: bytes, marker: bytes | None) -> bytes:
@@ -65,6 +85,7 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
         attachments.sync()
     for database in ("data", "attachments/index"):
         add_old_entries(intact / database)
+    add_gateway(Directory(intact))
 
     def damaged_parts(path: Path) -> list[str]:
         shown = medlock.run("inspect", "--deep", "--json", "--dir", path)
@@ -72,7 +93,9 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
         assert shown.code == (7 if damaged else 0)
         return damaged
 
+    before = files_in(intact)
     assert damaged_parts(intact) == []
+    assert files_in(intact) == before
     found = {}
     for number, (pattern, (_, marker)) in enumerate(DAMAGE.items()):
         copy = shutil.copytree(intact, tmp_path / str(number))
@@ -80,5 +103,7 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
             path.write_bytes(flipped(path.read_bytes(), marker))
         found[pattern] = damaged_parts(copy)
     assert found == {pattern: [part] for pattern, (part, _) in DAMAGE.items()}
+    medlock.run("votes", "forget", "--dir", restored := shutil.copytree(intact, tmp_path / "old"))
+    assert damaged_parts(restored) == ["votes"], "a local log that was set aside is not missing"
     (intact / "members.json").write_text("{")
     assert damaged_parts(intact) == ["checkpoint"]
