@@ -65,6 +65,19 @@ def test_crash_at_any_step_leaves_the_previous_or_the_new_block(
     assert "tree-00000000000000" not in twin.files()
 
 
+def test_sweep_of_a_deep_tree_misses_no_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sweep pauses several levels below the root, as it does in any large state."""
+    monkeypatch.setattr("storage.trie.BUCKET_ENTRIES_MAX", 2)
+    monkeypatch.setattr("storage.trie.BUCKET_BYTES_MAX", 2 * 64)
+    twin, unsaved = Twin(1), Twin(10**6)
+    for writes in blocks(1_000, 100):
+        twin.write(writes)
+        unsaved.write(writes)
+        twin.start(quick=True)
+    assert "tree-00000000000000" not in twin.files()
+    assert list(twin.tree.buckets()) == list(unsaved.tree.buckets())
+
+
 def buckets_in_memory(node: Node) -> int:
     if isinstance(node, Branch):
         return sum(map(buckets_in_memory, node.children))
