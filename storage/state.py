@@ -24,11 +24,11 @@ from storage.protocols import KeyValueReader
 from storage.segments import Segments
 from storage.trie import EMPTY_DIGEST, Node, Sweep, Trie, Writer, changes_of, last_changes
 
-JOURNAL_CHANGES: Final = 16_384
+JOURNAL_CHANGES: Final = 32_768
 """The block that would bring the journal to this many state changes saves the tree instead."""
 RESIDENT_ENTRIES_MAX: Final = 3 << 19
 """Up to this many entries (96 MiB), buckets stay in memory once they are written."""
-_LARGE_TREE_WEIGHT: Final = 4
+_LARGE_TREE_WEIGHT: Final = 8
 """A change to a larger tree rewrites more bytes, so it counts as this many in the journal."""
 SEGMENT_BYTES: Final = 1 << 30
 """A save starts a new segment if the last one has reached this size."""
