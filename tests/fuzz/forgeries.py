@@ -36,7 +36,7 @@ from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, CONSENT
 from ledger.schema.consortium import NodeAnnounce
-from ledger.schema.identity import PRINCIPAL
+from ledger.schema.identity import PRINCIPAL, STAFF_KINDS
 from ledger.schema.identity_change import CHANGE_HISTORY
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
 from ledger.state import decoded
@@ -284,7 +284,9 @@ def _with_own_id(action: Any, sender: Wallet) -> Any:
     if field is None or (field == "proxy" and action.keys is None):
         return action
     tag_bytes = RECORD_TAG_BYTES if field == "record" else TAG_BYTES
-    return replace(action, **{field: owned(getattr(action, field), sender.author, tag_bytes)})
+    # The insider's wallet keeps its organization when it signs as a patient.
+    owner = sender.author if sender.kind in STAFF_KINDS else sender.principal
+    return replace(action, **{field: owned(getattr(action, field), owner, tag_bytes)})
 
 
 def _with_field(value: Any, path: Sequence[str], new: bytes) -> Any:

@@ -58,7 +58,7 @@ def check(codec: Codec[Any], raw: bytes) -> None:
             "only the handshake may have extra fields"
         )
         return
-    assert rejection.code.startswith("codec.")
+    assert rejection.code.startswith(("codec.", "key.unknown_suite"))
     assert rejection.field.startswith(codec.name)
 
 

@@ -77,7 +77,7 @@ def test_commits_an_action_with_a_note(devices: Devices, consortium: Consortium)
         """const session = await lib.demoSession(await lib.fetchNetwork());
         const to = [await session.recipient(given), await session.recipient("hospital-b")];
         const note = await lib.sealNote(session, "Grüße", given, to);
-        const action = {type: "access.request", request: given + lib.randomId(),
+        const action = {type: "access.request", request: await session.newId(given),
                         categories: [], valid_until_ms: null, purposes: ["TREAT"], note: note.hash};
         await session.submit([action], {attachments: [note.raw]});
         return [action, await lib.decodeAction(await lib.encodeAction(action)), lib.hex(note.raw),

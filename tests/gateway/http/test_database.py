@@ -18,6 +18,7 @@ from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.keys import key_grants
+from ledger.ids import SUFFIX_BYTES
 from ledger.schema.record import RECORD
 from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
 from tests.gateway.following import attested, on_disk
@@ -301,6 +302,8 @@ async def test_erasure_leaves_no_rows_and_no_bytes_in_sqlite(
         assert not any(name.startswith("sqlite_stat") for name in now)
         kept = {name for name in now if len(now[name]) != len(was[name])}
         assert kept <= {"cursor", "erased_names"}
-    on_chain = {record[-12:] for record, _ in RECORD.scan(harness.solo.store.state, pseudonym)}
+    on_chain = {
+        record[-SUFFIX_BYTES:] for record, _ in RECORD.scan(harness.solo.store.state, pseudonym)
+    }
     remembered = [{tuple(row) for row in each["erased_names"]} for each in await tables()]
     assert remembered == [{(each, 1) for each in on_chain}, set()]

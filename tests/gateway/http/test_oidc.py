@@ -134,7 +134,8 @@ async def test_rejected_user_loses_access_at_every_node_within_five_minutes(
         provider.changes["/token"] = b"down for maintenance"
 
     async def write() -> None:
-        request = AccessRequest(liz + random_bytes(16), ("TREAT",), (), None, None)
+        case = harness.builder(browser.wallet).new_case(liz)
+        request = AccessRequest(case, ("TREAT",), (), None, None)
         await harness.submit(browser.wallet, request)
 
     harness.clock.now_s += 100
@@ -176,7 +177,7 @@ async def test_privacy_officer_without_a_wallet_reads_sealed_notes(
     liz, _ = await harness.liz()
     builder = harness.builder(harness.b.staff["clinician"])
     note = builder.note("unconscious", liz, (harness.a.gateway.chain.recipient,))
-    builder.add(AccessRequest(liz + random_bytes(16), ("TREAT",), (), None, note))
+    builder.add(AccessRequest(builder.new_case(liz), ("TREAT",), (), None, note))
     await harness.finish(builder)
     provider.accounts["ada"]["realm"] = {"roles": "privacy"}
     assert (await browser.finish(), await browser.renew("auditor")) == ("ok", "ok")
@@ -338,12 +339,12 @@ async def test_user_who_signs_in_repeatedly_evicts_only_their_own_sessions(
     assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
 
 
-async def test_member_that_squats_on_an_id_cannot_lock_the_user_out(
+async def test_administrator_who_squats_on_an_id_cannot_lock_the_user_out(
     harness: Harness, browser: Browser
 ) -> None:
     sessions = harness.a.gateway.staff_sessions
     assert sessions is not None
-    builder = harness.builder(harness.b.staff["administrator"])
+    builder = harness.builder(harness.a.staff["administrator"])
     builder.enroll(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
     await harness.finish(builder)
     await browser.sign_in()

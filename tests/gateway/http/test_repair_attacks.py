@@ -276,7 +276,7 @@ async def test_denial_of_restricted_records_covers_all_merged_ids(harness: Harne
     builder.grant_consent(wallet.principal, harness.a.staff["clinician"].principal, denial)
     await harness.finish(builder)
     merge = PatientMerge(
-        builder.new_case(wallet.principal),
+        harness.builder(harness.a.staff["administrator"]).new_case(wallet.principal),
         harness.a.staff["administrator"].principal,
         bytes.fromhex(used),
     )

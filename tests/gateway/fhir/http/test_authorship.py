@@ -192,7 +192,7 @@ async def test_device_or_medication_is_public_only_with_a_tag(harness: Harness) 
 @pytest.mark.guarantee("P47")
 async def test_author_without_permission_sees_only_its_own_entries(harness: Harness) -> None:
     a, b, (liz, _) = harness.a, harness.b, await harness.liz()
-    plans = {each.member: liz + each.gateway.chain.owner for each in (a, b)}
+    plans = {each.member: harness.builder(each.staff["clinician"]).new_case(liz) for each in (a, b)}
     other = (await a.get(f"/Patient/{liz.hex()}")).document["id"]
     own = (await b.post("/Observation", about(liz))).document["id"]
     for each in (a, b):

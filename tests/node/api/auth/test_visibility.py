@@ -29,6 +29,7 @@ ABOUT_OTHER_THINGS = {
     "chain",
     "cosignings",
     "genesis",
+    "history",
     "network",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),
