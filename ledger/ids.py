@@ -3,16 +3,17 @@
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import sha256
+from itertools import takewhile
 from typing import Final
 
 from chain.genesis import MEMBERS_MAX
-from chain.ownership import owned
+from chain.ownership import TAG_BYTES, owned
 
 OWNER_BYTES: Final = 16
 RANDOM_BYTES: Final = 16
 RECORD_TAG_BYTES: Final = 3
-"""The length of a record id's owner tag. It can be short because only an author can own a record,
-and an attacker cannot invent authors until one has the right tag."""
+"""The length of a record id's owner tag. It can be short because an attacker cannot try many
+authors: members are admitted by vote, and patients write only about themselves."""
 SUFFIX_BYTES: Final = 10
 """The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 TIME_BYTES: Final = 8
@@ -23,8 +24,8 @@ EMERGENCY_TYPES: Final = ("AllergyIntolerance", "MedicationRequest", "Medication
 _ORGANIZATION: Final = b"organization"
 RESTORED_SUFFIX: Final = b"restored"
 """The suffix of the id of every principal on a restore card. No other principal may use it."""
-DEVICES: Final = b"measuring device"
-"""The owner of the principal ids that are derived from asset identifiers."""
+_DEVICE: Final = b"measuring device"
+_GIAI: Final = "8004/"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
 _RESTRICTED: Final = b"restricted records"
 
@@ -148,6 +149,22 @@ def intake_record(organization: bytes, digest: bytes) -> bytes:
     return new_record_id(organization, digest[:RANDOM_BYTES], organization)
 
 
-def device_of(asset: str) -> bytes:
-    """Derives a measuring device's principal id from its GS1 asset identifier."""
-    return owned(sha256(DEVICES + asset.encode("ascii")).digest()[:OWNER_BYTES], DEVICES)
+def device_name(asset: str) -> bytes:
+    """Returns the name by which events refer to the measuring device with the identifier `asset`.
+
+    In place of an owner tag, the name has up to 12 leading digits of the GIAI, which include its
+    GS1 company prefix.
+    """
+    digits = "".join(takewhile(str.isdigit, asset.removeprefix(_GIAI)[: 2 * TAG_BYTES]))
+    digest = sha256(_DEVICE + asset.encode("ascii")).digest()
+    return bytes.fromhex(digits.ljust(2 * TAG_BYTES, "f")) + digest[TAG_BYTES:OWNER_BYTES]
+
+
+def asset_digits(name: bytes) -> str:
+    """Extracts the leading digits of the GIAI from a `device_name`, padded with `f`."""
+    return name[:TAG_BYTES].hex()
+
+
+def device_of(asset: str, member: str) -> bytes:
+    """Returns the principal id under which `member` enrolls the measuring device `asset`."""
+    return member_owned(device_name(asset), member)

@@ -10,7 +10,7 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.ownership import owned
 from ledger.actions import Action
-from ledger.ids import DEVICES, RECORD_TAG_BYTES, member_owned, organization_owner
+from ledger.ids import RECORD_TAG_BYTES, member_owned, organization_owner
 from ledger.prepare import Prepared
 from ledger.schema import care, consent, identity, identity_change, person, quality, recovery
 from ledger.schema.consortium import OrganizationAdmit, ProposalOpen
@@ -73,7 +73,7 @@ def _foreign_fields(state: EntryReader, prepared: Prepared) -> Iterator[str]:
                 yield f"actions[{index}].record"
         elif (field := NEW_IDS.get(type(action))) is not None:
             name = getattr(action, field)
-            if not (is_own(name) or _is_cosigned(prepared, name) or _is_not_chosen(state, action)):
+            if not (is_own(name) or _is_cosigned(prepared, name) or _exists(state, action)):
                 yield f"actions[{index}].{field}"
             yield from _foreign_on_card(action, index)
 
@@ -86,15 +86,13 @@ def _is_cosigned(prepared: Prepared, principal: bytes) -> bool:
     )
 
 
-def _is_not_chosen(state: EntryReader, action: Action) -> bool:
-    """Returns whether the id in `action` exists already, or comes from a device's asset number."""
+def _exists(state: EntryReader, action: Action) -> bool:
+    """Returns whether the id in `action` exists already."""
     match action:
         case quality.RecallOpen():
             return quality.RECALL.get(state, action.recall) is not None
         case consent.ProxyAppoint():
             return action.keys is None
-        case identity.PrincipalEnroll(kind="device"):
-            return action.principal == owned(action.principal, DEVICES)
         case _:
             return False
 

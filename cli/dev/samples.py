@@ -167,7 +167,9 @@ async def _enroll(users: Users, member: str) -> None:
     if member == WHOLESALER:
         keys = card(new_wallet("device", member, os.urandom))
         builder.add(
-            PrincipalEnroll(device_of(_LOGGER), "device", keys.signing_key, keys.encryption_key)
+            PrincipalEnroll(
+                device_of(_LOGGER, member), "device", keys.signing_key, keys.encryption_key
+            )
         )
     else:
         users.enroll_staff(builder, member)

@@ -108,7 +108,7 @@ def new(  # noqa: PLR0913 - one parameter per option
         )
     if asset is not None and kind != "device":
         raise InvalidArgument("--asset is only for measuring devices", fix="pass --kind device")
-    named = None if asset is None else device_of(as_item(asset).name)
+    named = None if asset is None or org is None else device_of(as_item(asset).name, org)
     if principal is not None:
         if asset is not None or kind in PROXY_KINDS:
             raise InvalidArgument("--principal is only for staff, and cannot be used with --asset")

@@ -25,7 +25,7 @@ from client.epcis.events import Action, Event, EventType, Quantity, SensorReport
 from client.epcis.keys import Identifier, Kind
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from client.fhir_json import canonical
-from ledger.ids import device_of
+from ledger.ids import device_name
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import (
     DEVICES_MAX,
@@ -240,7 +240,7 @@ def _devices(identifiers: Sequence[Identifier]) -> tuple[bytes, ...]:
 
 
 def _device(identifier: Identifier, field: str) -> bytes:
-    return device_of(_printable(identifier.text, _ITEM_CHARS_MAX, field))
+    return device_name(_printable(identifier.text, _ITEM_CHARS_MAX, field))
 
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:

@@ -116,7 +116,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "so.",
         ),
         "supply.device_not_attached": Explanation(
-            "The device is not attached to the item or to any container around it.",
+            "The device is not attached to the item or to any container around it, or the reading "
+            "is from another member's device.",
             "Attach the device with an association event, or specify the item that it is attached "
             "to.",
         ),
@@ -305,7 +306,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The lot is measured in a different unit.", "Specify the amount in the lot's unit."
         ),
         "supply.unknown_device": Explanation(
-            "No device with this id is enrolled.",
+            "Neither your organization nor the holder of its GS1 prefix has enrolled this device.",
             "Enroll the device under the id derived from its asset identifier.",
         ),
         "supply.unknown_event": Explanation(

@@ -53,7 +53,7 @@ DECISIONS: Final = {
 }
 """Decisions on an existing entry, which a regulator or another member may also make."""
 SHARED_BY_MEMBERS: Final = DECISIONS | {
-    "register.assign": "assignment.not_permitted",
+    "register.assign": "assignment.not_permitted",  # A regulator's offer overrides the owner's.
     "supply.capture": "supply.captured_by_another",  # Goods from outside have no owner yet.
 }
 """The victim's error for each action in which another member can come first."""
@@ -216,12 +216,15 @@ def test_victim_commits(races: list[Race], *, is_colleague: bool) -> None:
 
 def test_exceptions_give_no_way_to_take_an_id() -> None:
     harness = OwnedHarness()
-    pending, device = member_owned(bytes(16), "hospital-a"), device_of("8004/9521141LOGGER")
+    pending, device = (
+        member_owned(bytes(16), "hospital-a"),
+        device_of("8004/9521141LOGGER", "hospital-a"),
+    )
     public, thief = key("new").public, "wholesaler-admin"
     staff = tuple(replace(each, id=pending) for each in card_of("clinic").principals[:1])
     for action in (
         PrincipalEnroll(pending, "device", public, ENCRYPTION),
-        PrincipalEnroll(device, "clinician", public, ENCRYPTION),
+        PrincipalEnroll(device, "device", public, ENCRYPTION),
         PatientRegister(owned(bytes(16), public), bytes(16), owned(bytes(32), person(thief))),
         ProposalOpen(
             owned(bytes(16), person(thief)),

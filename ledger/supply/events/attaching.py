@@ -12,6 +12,7 @@ from chain.types import PrincipalId
 from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, AttachedEntry
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
+from ledger.supply.devices import device_to_attach, device_to_detach
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.packing import pack, parent_of, take_out, unpack
 from ledger.supply.quality.cold_chain import check_reporting_gap
@@ -23,7 +24,8 @@ def attach(context: EventContext) -> None:
     parent, state = parent_of(context), context.state
     container = context.container(parent)
     devices = list(container.devices)
-    for index, device in enumerate(context.action.devices):
+    for index, name in enumerate(context.action.devices):
+        device = device_to_attach(state, context.organization, name)
         field = f"devices[{index}]"
         principal = PRINCIPAL.get(state, device)
         if principal is None or principal.kind != "device":
@@ -68,6 +70,7 @@ def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalI
     """Detaches the measuring `devices` from the item `parent`. If no device remains, the item's
     temperature is no longer monitored."""
     state, container = context.state, context.container(parent)
+    devices = tuple(device_to_detach(container.devices, context.organization, it) for it in devices)
     for index, device in enumerate(devices):
         if device not in container.devices:
             raise Rejected("supply.device_not_attached", f"devices[{index}]")
@@ -89,7 +92,11 @@ def _release(context: EventContext, parent: str) -> None:
 def _owns(context: EventContext) -> bool:
     """Returns True if the event names measuring devices, and all of them belong to the organization
     that captures it."""
-    found = [PRINCIPAL.get(context.state, device) for device in context.action.devices]
+    attached = context.container(parent_of(context)).devices
+    found = [
+        PRINCIPAL.get(context.state, device_to_detach(attached, context.organization, name))
+        for name in context.action.devices
+    ]
     return bool(found) and all(
         each is not None and each.organization == context.organization for each in found
     )

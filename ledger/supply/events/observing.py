@@ -13,6 +13,7 @@ from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
 from ledger.supply.amounts import millionths
+from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.holdings import has_goods
 from ledger.supply.quality.cold_chain import is_outside
@@ -146,7 +147,8 @@ def _measured(context: EventContext) -> dict[str, None]:
     for reading in context.action.readings:
         if reading.device is None:
             continue
-        attached = ATTACHED_DEVICE.get(context.state, reading.device)
+        device = reporting_device(context.state, context.organization, reading.device)
+        attached = ATTACHED_DEVICE.get(context.state, device)
         if attached is not None:
             found[attached.container] = None
     return found

@@ -19,6 +19,7 @@ from ledger.schema.quality import ExcursionEntry
 from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
+from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_empty
 from ledger.supply.naming import names_in
 from ledger.supply.quality.holds import place_excursion
@@ -47,12 +48,15 @@ def measure(context: EventContext) -> None:
         if reading.to_ms > context.now_ms + FUTURE_MS:
             raise Rejected("supply.future_event", f"{field}.to_ms")
         device = reading.device
+        if device is not None:
+            device = reporting_device(context.state, context.organization, device)
         attached = None if device is None else ATTACHED_DEVICE.get(context.state, device)
         is_present = attached is not None and attached.container in around
-        if attached is not None and is_present and _is_signed(context, reading):
+        if attached is not None and is_present and _is_signed(context, device):
             if reading.to_ms > attached.since_ms:
                 from_ms = max(reading.from_ms, attached.since_ms)
-                take(context.state, attached.container, replace(reading, from_ms=from_ms))
+                signed = replace(reading, device=device, from_ms=from_ms)
+                take(context.state, attached.container, signed)
         elif _is_outside(context, reading):
             context.verdict = "hold"
         elif is_present:
@@ -61,9 +65,9 @@ def measure(context: EventContext) -> None:
             raise Rejected("supply.device_not_attached", f"{field}.device")
 
 
-def _is_signed(context: EventContext, reading: Reading) -> bool:
+def _is_signed(context: EventContext, device: bytes | None) -> bool:
     """Returns True if the device, or a service of its organization, signed the reading."""
-    request, device = context.request, reading.device
+    request = context.request
     principal = None if device is None else PRINCIPAL.get(context.state, device)
     assert principal is not None, "an attached device is not an enrolled principal"
     serves = request.principal.kind == "service"

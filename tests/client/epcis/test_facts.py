@@ -20,7 +20,7 @@ from client.epcis.facts import (
     serials_named,
     step_of,
 )
-from ledger.ids import device_of
+from ledger.ids import device_name
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import Amount, ClassQuantity, ItemGroup, LotFacts
 from ledger.supply.events.wellformed import check_capture
@@ -140,7 +140,7 @@ def test_packing_and_transformation_facts() -> None:
 def test_associated_individual_assets_are_devices() -> None:
     tote = "urn:epc:id:grai:4012345.55555.987"
     action = capture(modified(ASSOCIATION, childEPCs=[LOGGER, tote]))
-    assert action.devices == (device_of("8004/4000001111"),)
+    assert action.devices == (device_name("8004/4000001111"),)
     assert action.items == (ItemGroup("8003", ("04012345555554987",)),)
     assert capture(modified(AGGREGATION, childEPCs=[LOGGER])).devices == ()
 
@@ -237,7 +237,7 @@ def test_reports_standard_conditions() -> None:
 def test_temperatures_are_rounded_outward() -> None:
     (whole,) = capture(measured(minValue=2.0004, maxValue=8.0004, meanValue=4)).readings
     assert (whole.min_mc, whole.max_mc) == (2_000, 8_001)
-    assert whole.device == device_of("8004/4000001111")
+    assert whole.device == device_name("8004/4000001111")
     assert whole.from_ms == whole.to_ms == 1_784_695_500_000
     (fahrenheit,) = capture(measured(value=36.5, uom="FAH")).readings
     assert (fahrenheit.min_mc, fahrenheit.max_mc) == (2_500, 2_500)

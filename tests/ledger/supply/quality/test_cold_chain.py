@@ -1,11 +1,14 @@
 """Device readings and the quality holds that they cause (invariant 12 of docs/ledger.md)."""
 
+from typing import Literal
+
 import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
+from ledger.ids import device_name, device_of
 from ledger.schema.goods import ATTACHED_DEVICE, HELD_BY_EVENT, HELD_EXCURSION, Span
-from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.identity import ORGANIZATION, PrincipalEnroll
 from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.supply.quality.cold_chain import merge_period
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
@@ -312,3 +315,42 @@ def test_custodians_adverse_reading_needs_no_device(
     assert [chain.custody(each).holds for each in PACKS[:2]] == [HELD_BY_EVENT, 0]
     assert chain.observe("manufacturer", "inspecting", PACKS[0], disposition="conformant") == OK
     assert chain.custody(PACKS[0]).holds == 0
+
+
+@pytest.mark.parametrize("detacher", ["owner", "custodian"])
+@pytest.mark.parametrize("owner", ["manufacturer", "hospital"])
+def test_enrolling_anothers_asset_number_gains_nothing(
+    cold: SupplyHarness, owner: str, detacher: str
+) -> None:
+    """The manufacturer attaches its own logger with a vendor's number, or the hospital's logger."""
+    entry = ORGANIZATION.decode(cold.state.entries[ORGANIZATION.key(owner)])
+    asset = f"8004/{entry.gs1_prefixes[0] if owner == 'hospital' else '7000001'}L1"
+    name = device_name(asset)
+
+    def enroll(member: str) -> None:
+        action = PrincipalEnroll(device_of(asset, member), "device", key(member).public, ENCRYPTION)
+        assert cold.submit(f"{member}-admin", action) == OK
+
+    def associate(member: str, action: Literal["ADD", "DELETE"]) -> str:
+        event = cold.event(
+            "association", action, "x", parent=PALLET, devices=(name,), event_time_ms=START_MS
+        )
+        return cold.submit(f"{member}-service", event).code
+
+    def measure(member: str) -> bool:
+        readings = (replace(reading(LOGGER, at(0), at(1)), device=name),)
+        event = cold.event("object", "OBSERVE", "sensor_reporting", [PALLET], readings=readings)
+        return cold.submit(f"{member}-service", event).ok
+
+    enroll("rival")
+    assert associate("manufacturer", "ADD") == "supply.unknown_device"
+    members = sorted({"manufacturer", "wholesaler", owner})
+    for member in members:
+        enroll(member)
+    assert associate("manufacturer", "ADD") == "ok"
+    assert cold.ship("manufacturer", "wholesaler", PALLET) == OK
+    assert cold.receive("wholesaler", PALLET) == OK
+    assert [each for each in ("rival", *members) if measure(each)] == [owner]
+    assert associate("rival", "DELETE") == "supply.not_custodian"
+    assert associate(owner if detacher == "owner" else "wholesaler", "DELETE") == "ok"
+    assert not measure(owner)
