@@ -17,10 +17,11 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
-from chain.keys import EncryptionKey, SigningKey
+from chain.keys import Domain, EncryptionKey, SigningKey
 from chain.ownership import TAG_BYTES, owned
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
+from chain.types import SIGNATURE_BYTES
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient, seal_category_key
 from client.crypto.content import content_id_of, seal_content
@@ -191,6 +192,8 @@ class Forger:
             case inspect.IntType():
                 found = self._plausible(name, aim) or (0, 1, self.harness.clock.now_ms + HOUR_MS)
                 return [each for each in found if kind.ge <= each <= kind.le] or (kind.ge,)
+            case inspect.BytesType() if kind.min_length == SIGNATURE_BYTES:
+                return (SigningKey(self.extra_seed).sign(bytes(32), Domain.APPROVAL, b""),)
             case _:
                 size = kind.min_length or 32
                 fresh = (aim.name.owner + self.rng.randbytes(size))[:size]
