@@ -30,13 +30,13 @@ from client.wallets.wallet import Wallet
 from ledger.access.decision import target_of
 from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
-from ledger.ids import RECORD_TAG_BYTES, organization_owner, restricted_category
+from ledger.ids import RECORD_TAG_BYTES, member_owned, organization_owner, restricted_category
 from ledger.ownership import NEW_IDS
 from ledger.request import valid_keys
 from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, CONSENT
-from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen
 from ledger.schema.identity import PRINCIPAL, STAFF_KINDS
 from ledger.schema.identity_change import CHANGE_HISTORY
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
@@ -282,10 +282,15 @@ class Forger:
 
 
 def _with_own_id(action: Any, sender: Wallet) -> Any:
-    """Gives the ID that `action` introduces its owner tag, so that it reaches the rules."""
+    """Gives each ID that `action` introduces its owner tag, so that it reaches the rules."""
     field = NEW_IDS.get(type(action))
     if field is None or (field == "proxy" and action.keys is None):
         return action
+    if isinstance(action, ProposalOpen) and isinstance(action.subject, OrganizationAdmit):
+        card = action.subject.card
+        for index, each in enumerate(card.principals):
+            path = ("subject", "card", "principals", str(index), "id")
+            action = _with_field(action, path, member_owned(each.id, card.id))
     tag_bytes = RECORD_TAG_BYTES if field == "record" else TAG_BYTES
     # The insider's wallet keeps its organization when it signs as a patient.
     owner = sender.author if sender.kind in STAFF_KINDS else sender.principal
