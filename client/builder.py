@@ -38,12 +38,14 @@ from client.crypto.label import label_of
 from client.crypto.note import seal_note
 from client.crypto.product_key import KEY_BYTES, seal_product_key
 from client.crypto.sealing import Random
+from client.crypto.shares import Custodians, commitment_of, split
 from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
 from ledger.ids import RANDOM_BYTES, event_record, new_case_id, new_consent_id, new_record_id
 from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest, HoldPlace
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyKeys
 from ledger.schema.consortium import ProposalOpen, ProposalVote, Subject
+from ledger.schema.custodians import KeySplit, ShareGrant, Split
 from ledger.schema.fields import (
     BasisKind,
     Deferred,
@@ -167,6 +169,8 @@ class TransactionBuilder:
     random: Random
     actor: bytes | None = None
     """The staff member for whom a service writes records, or None if it writes for itself."""
+    custodians: Custodians | None = None
+    """Who gets shares of the covered keys that this builder creates. Only a gateway may set it."""
     _actions: list[Action] = field(default_factory=list)
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
@@ -252,7 +256,7 @@ class TransactionBuilder:
         self.approve_by(patient.id, patient_key)
         if officer is not None:
             self.approve_change(change, officer)
-        return key
+        return self._with_shares(key)
 
     def approve_change(self, change: bytes, officer: Wallet) -> None:
         """Approves an identity change. The privacy `officer` co-signs unless they are the
@@ -267,7 +271,7 @@ class TransactionBuilder:
         key = new_category_key(self._new_category(patient), self.random)
         seals = self._seal(key, (author,))
         self._actions.append(PatientRegister(patient, key.name.category, seals))
-        return key
+        return self._with_shares(key)
 
     def reseal_key(
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
@@ -291,7 +295,7 @@ class TransactionBuilder:
         name = self._new_category(owner, category)
         key = new_category_key(name, self.random)
         self._actions.append(CategoryOpen(owner, name.category, self._seal(key, recipients)))
-        return key
+        return self._with_shares(key)
 
     def rotate_category(self, key: CategoryKey, recipients: tuple[Recipient, ...]) -> CategoryKey:
         """Replaces the category key `key` with a new one for the next epoch, and returns it.
@@ -308,7 +312,23 @@ class TransactionBuilder:
         fresh = new_category_key(following, self.random)
         seals = self._seal(fresh, recipients)
         self._actions.append(CategoryRotate(name.owner, name.category, following.epoch, seals))
-        return fresh
+        return self._with_shares(fresh)
+
+    def _with_shares(self, key: CategoryKey) -> CategoryKey:
+        if self.custodians is not None and self.custodians.covers(key.name):
+            self.split_key(key, self.custodians)
+        return key
+
+    def split_key(self, key: CategoryKey, custodians: Custodians) -> None:
+        """Seals a new share of a category key to each custodian, which erases earlier shares."""
+        raw, shares = split(key, self.network.chain_id, custodians, self.random)
+        self.add(KeySplit(*key.name.parts, Split(self._attach(raw), shares)))
+
+    def grant_share(self, access: bytes, share: CategoryKey, reader: Recipient) -> None:
+        """Seals the sender's share of a category key to `reader`, who made the logged `access`."""
+        name = share.name
+        grant = KeyGrant(access, name.category, name.epoch, self._seal(share, (reader,)))
+        self.add(ShareGrant(name.author, commitment_of(share), grant))
 
     def grant_key(
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None

@@ -340,6 +340,29 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "medlock principal block."
             ),
         ),
+        "custodians.changed": Explanation(
+            "The shares do not match the organization's current key custodians or their coverage.",
+            "Look up the custodians, and split the key again if they cover it.",
+        ),
+        "custodians.not_two": Explanation(
+            "Key custodians must be two different members, other than the one that names them.",
+            "Name two other members. A network with fewer than three nodes cannot have custodians.",
+        ),
+        "custodians.same_holder": Explanation(
+            "Through a handover, one member would have the keys of both custodians of a pair.",
+            (
+                "Choose another member. Before a removal, the members that use this pair can also "
+                "name other custodians and wait until their keys are split again."
+            ),
+        ),
+        "custodians.unusable": Explanation(
+            "A member that is suspended or has no node cannot be a key custodian.",
+            "Name a member that runs a node with a gateway.",
+        ),
+        "share.not_held": Explanation(
+            "The sender is not the custodian of this share, or the key was split again.",
+            "Grant only the sender's own share of the key's current split.",
+        ),
         "key.not_logged": Explanation(
             "The logged access does not cover this category and author.",
             "Grant only the keys that the access covers.",

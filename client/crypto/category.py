@@ -31,6 +31,11 @@ class CategoryName(Record, frozen=True):
     author: PrincipalId
     epoch: Unsigned
 
+    @property
+    def parts(self) -> tuple[bytes, bytes, bytes, int]:
+        """The fields in the order in which state keys have them."""
+        return self.owner, self.category, self.author, self.epoch
+
 
 class CategoryKey(Redacted, frozen=True):
     """A secret category key and its name."""

@@ -114,7 +114,7 @@ class Keyring:
         if epoch is not None:
             yield epoch.seals
         key_grant = KEY_GRANT.get(decoded(state), *place, self._chain.owner)
-        if key_grant is not None:
+        if key_grant is not None and key_grant.sealed is not None:
             yield key_grant.sealed
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.access.decision import covers_category, specificity
+from ledger.identity.key_changes import is_granted, write_key_grant
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_end, check_provisional_limit, check_start, require_patient
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
@@ -220,10 +221,10 @@ def _grant_key(
     if current is None or key.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", f"{field}.epoch")
     state_key = KEY_GRANT.key(patient, key.category, key.author, key.epoch, organization)
-    if request.state.read(state_key, KEY_GRANT) is not None:
+    if is_granted(request.state, state_key, organization):
         raise Rejected("key.granted_already", field)
     granted = KeyGrantEntry(key.sealed, None, action.consent, request.block.timestamp_ms)
-    request.state.write(state_key, KEY_GRANT, granted)
+    write_key_grant(request, patient, state_key, granted)
 
 
 def revoke(request: Request, action: ConsentRevoke) -> None:

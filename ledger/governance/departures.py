@@ -15,8 +15,10 @@ from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
+from ledger.records.custodians import check_heir
 from ledger.request import Request
 from ledger.schema.consortium import VOTE, OrganizationRemove, ProposalEntry
+from ledger.schema.custodians import KEY_HEIRS, Heir
 from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, SUSPENSION, SuspensionEntry
 from ledger.schema.record import KeyGrant
 from ledger.schema.succession import (
@@ -60,6 +62,14 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
     both_treat = treats_patients(state, member) and treats_patients(state, successor)
     if successor == member or not (both_treat or entry.role == organization_of(state, member).role):
         raise Rejected("successor.unsuitable", field)
+    check_heir(state, Heir(member, successor), field)
+
+
+def record_heir(request: Request, member: str, successor: str) -> None:
+    """Records an approved handover. From now on, `successor` may have the keys of `member`, because
+    even an offer that the ledger rejects discloses them."""
+    heirs = check_heir(request.state, Heir(member, successor), "proposal")
+    KEY_HEIRS.put(request.state, entry=heirs)
 
 
 def depart(request: Request, proposal: bytes, subject: OrganizationRemove) -> None:

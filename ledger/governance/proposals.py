@@ -141,6 +141,8 @@ def _decide(
     now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
     if status == "enacted" and entry.status == "open" and successor is not None:
         departures.check_successor_agrees(request.state, proposal, successor)
+        assert isinstance(entry.subject, OrganizationRemove), "only a removal has a successor"
+        departures.record_heir(request, entry.subject.organization, successor)
         expires_ms = now_ms + PROPOSAL_MS
         status, entry = "approved", replace(entry, expires_ms=expires_ms)
     elif status == "enacted":

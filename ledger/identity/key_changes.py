@@ -3,6 +3,8 @@ key can decrypt are no longer used for new records, and can be granted again to 
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.types import PrincipalKind
 from ledger.notes import keep_note
 from ledger.records.scopes import end_epochs
@@ -53,17 +55,20 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
 
 
 def is_granted(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
-    """Returns True if a key grant is stored at `state_key`, sealed to `reader`'s current key."""
+    """Returns True if a whole key is granted at `state_key`, sealed to `reader`'s current key."""
     key_grant = state.read(state_key, KEY_GRANT)
-    return key_grant is not None and key_grant.granted_ms > changed_ms(state, reader)
+    if key_grant is None or key_grant.sealed is None:
+        return False
+    return key_grant.granted_ms > changed_ms(state, reader)
 
 
 def write_key_grant(
     request: Request, patient: bytes, state_key: bytes, entry: KeyGrantEntry
 ) -> None:
     """Stores a key grant. If it replaces an earlier grant, that grant's attachment is listed under
-    the patient, so that an erasure still deletes it."""
+    the patient, so that an erasure still deletes it. Its shares stay in the entry."""
     replaced = request.state.read(state_key, KEY_GRANT)
     if replaced is not None:
         keep_note(request, patient, replaced.sealed)
+        entry = replace(entry, shares=replaced.shares)
     request.state.write(state_key, KEY_GRANT, entry)

@@ -74,7 +74,14 @@ def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry
 def grant_key(request: Request, action: KeyGrant, predecessor: bytes | None = None) -> None:
     """Grants a category key to the reader of a logged access, if that access is still permitted. If
     the sender acts as a former member's successor, `predecessor` is that member's owner id."""
-    author = predecessor or request.author
+    state_key, _ = authorize_grant(request, action, predecessor or request.author)
+    entry = KeyGrantEntry(action.sealed, action.access, None, request.block.timestamp_ms)
+    key_changes.write_key_grant(request, owner_of(action.access), state_key, entry)
+
+
+def authorize_grant(request: Request, action: KeyGrant, author: bytes) -> tuple[bytes, bytes]:
+    """Checks that the reader may get a key of `author`, or a share of it, and records a proxy as
+    its holder. Returns the state key of the grant and the reader's id."""
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
@@ -93,10 +100,9 @@ def grant_key(request: Request, action: KeyGrant, predecessor: bytes | None = No
     state_key = KEY_GRANT.key(patient, action.category, author, action.epoch, reader)
     if key_changes.is_granted(request.state, state_key, reader):
         raise Rejected("key.granted_already", "access")
-    entry = KeyGrantEntry(action.sealed, action.access, None, request.block.timestamp_ms)
-    key_changes.write_key_grant(request, patient, state_key, entry)
     if access.basis == "proxy":
         key_changes.record_holder(request, reader, patient)
+    return state_key, reader
 
 
 def _basis_still_permits(

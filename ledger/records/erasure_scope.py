@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from chain.codec import Codec
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureEntry, Walk
+from ledger.schema.custodians import KEY_SPLIT, Split
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
@@ -29,14 +30,14 @@ _HASH_BYTES: Final = 32
 
 
 class Found(NamedTuple):
-    """A state entry that an erasure covers, and the `hash` of its attachment, if it has one.
+    """A state entry that an erasure covers, and the `hashes` of its attachments.
 
     `walk` is a cursor with which `walk_scope` continues after this entry.
     """
 
     walk: Walk
-    entry: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry
-    hash: bytes | None
+    entry: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split
+    hashes: tuple[bytes, ...]
 
 
 _Range = tuple[bytes, Codec[Any]]
@@ -51,7 +52,7 @@ def walk_scope(
     for place in range(walk.place, len(ranges)):
         prefix, codec = ranges[place]
         for key, found in state.scan(prefix, codec, after):
-            yield Found(Walk(place, key), found, _hash_of(key, found, entry.category))
+            yield Found(Walk(place, key), found, _hashes_of(key, found, entry.category))
         after = b""
 
 
@@ -70,25 +71,29 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
         (KEY_GRANT.prefix + keys, KEY_GRANT),
         (RECORD.prefix + patient, RECORD),
         (RECORD_VERSION.prefix + patient, RECORD_VERSION),
+        (KEY_SPLIT.prefix + keys, KEY_SPLIT),
     )
     if entry.category is None:
         return (*ranges, (NOTE.prefix + patient, NOTE))
     return ranges
 
 
-def _hash_of(
+def _hashes_of(
     key: bytes,
-    found: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry,
+    found: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split,
     category: bytes | None,
-) -> bytes | None:
+) -> tuple[bytes, ...]:
     match found:
         case RecordEntry(content=content):
             if content is None or category not in {None, content.category}:
-                return None
-            return content.ciphertext
+                return ()
+            return (content.ciphertext,)
         case KeyGrantEntry():
-            return found.sealed
+            shares = tuple(each.sealed for each in found.shares)
+            return shares if found.sealed is None else (found.sealed, *shares)
+        case Split():
+            return (found.sealed,)
         case NoteEntry():
-            return key[-_HASH_BYTES:]
+            return (key[-_HASH_BYTES:],)
         case _:
-            return found.seals
+            return (found.seals,)

@@ -39,7 +39,7 @@ from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
-"""The maximum number of attachments that one `erasure.approve` action marks as erased."""
+"""An `erasure.approve` stops at the entry with which it has erased this many attachments."""
 STEP_ENTRIES_MAX: Final = 256
 """The maximum number of state entries that one `erasure.approve` action examines. Later actions do
 the rest."""
@@ -168,7 +168,7 @@ def _is_retained(request: Request, found: Found) -> bool:
     """Returns True if `found` is a record that an organization wrote, and the consortium's
     retention period still protects it from erasure."""
     record = found.entry
-    if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
+    if not found.hashes or not isinstance(record, RecordEntry) or record.organization is None:
         return False
     kept_until_ms = record.timestamp_ms + request.parameters.retention_ms
     return request.block.timestamp_ms < kept_until_ms
@@ -186,11 +186,12 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
     """Writes tombstones for the next batch of attachments that the erasure covers."""
     walk, hashes = entry.walk, entry.hashes
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
-        if found.hash is not None and TOMBSTONE.get(request.state, found.hash) is None:
-            set_tombstone(request, found.hash, TombstoneEntry(erasure))
-            hashes += 1
+        for digest in found.hashes:
+            if TOMBSTONE.get(request.state, digest) is None:
+                set_tombstone(request, digest, TombstoneEntry(erasure))
+                hashes += 1
         walk = found.walk
-        if seen == STEP_ENTRIES_MAX or hashes - entry.hashes == STEP_HASHES_MAX:
+        if seen == STEP_ENTRIES_MAX or hashes - entry.hashes >= STEP_HASHES_MAX:
             return _advance(request, entry, "erasing", walk, hashes)
     return _advance(request, entry, "erased", walk, hashes)
 

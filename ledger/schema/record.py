@@ -199,14 +199,28 @@ class EpochEntry(Record, frozen=True):
     opened_by: PrincipalId
 
 
+SHARES: Final = 2
+"""The number of shares in a split key. A reader needs all of them."""
+
+
+class GrantedShare(Record, frozen=True):
+    """A custodian's share of a category key, sealed to a reader, with the author's commitment."""
+
+    custodian: MemberId
+    sealed: Hash
+    commitment: Hash
+
+
 class KeyGrantEntry(Record, frozen=True):
     """A category key granted to a reader, for a logged `access` or as part of a `consent`. If
-    neither is set, the key was sealed again because the patient's own key changed."""
+    neither is set, the key was sealed again because the patient's own key changed. `sealed` is None
+    while the reader has only `shares` from the author's custodians."""
 
-    sealed: Hash
+    sealed: Hash | None
     access: AccessId | None
     consent: ConsentId | None
     granted_ms: Milliseconds
+    shares: Annotated[tuple[GrantedShare, ...], Meta(max_length=SHARES)] = ()
 
 
 class NoteEntry(Record, frozen=True):

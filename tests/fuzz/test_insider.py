@@ -454,7 +454,7 @@ class Scenario:
             for at, current in CATEGORY.scan(state, patient):
                 yield current.seals, CategoryName(patient, at[:16], at[16:32], current.epoch)
             sealed = [(at, each.seals) for at, each in EPOCH.scan(state, patient)]
-            sealed += [(at, each.sealed) for at, each in KEY_GRANT.scan(state, patient)]
+            sealed += [(at, it.sealed) for at, it in KEY_GRANT.scan(state, patient) if it.sealed]
             for at, digest in sealed:
                 yield digest, CategoryName(patient, at[:16], at[16:32], int.from_bytes(at[32:36]))
 

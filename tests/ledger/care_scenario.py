@@ -24,6 +24,7 @@ from ledger.schema.consent import (
     ReaderIntroduce,
 )
 from ledger.schema.consortium import GatewayFence, GatewayMark, StorageDeclare
+from ledger.schema.custodians import CustodiansName
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import (
     KeyLease,
@@ -55,10 +56,12 @@ from tests.ledger.consent_harness import (
     grant,
     hold,
     key_grant,
+    key_split,
     plan,
     request,
     revoke,
     rotation,
+    share_grant,
 )
 from tests.ledger.governance_harness import (
     admission,
@@ -192,6 +195,7 @@ def _lost_phone(harness: Harness) -> list[list[Prepared]]:
 
 
 def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
+    custodians = ("hospital-b", "wholesaler")
     by_carol = consent_of("anna", "doctor-b")
     standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
     claim = access("read", RECORD, actor="doctor-b", cited=FOR_B)
@@ -209,7 +213,12 @@ def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("anna", ProxyRevoke(person("anna"), person("carol"))),
             harness.prepared("carol", revoke(FOR_B)),
         ],
-        [harness.prepared("doctor-b", claim)],
+        [
+            harness.prepared("doctor-b", claim),
+            harness.prepared("admin-a", CustodiansName(custodians, "unrestricted")),
+            harness.prepared("gateway-a", key_split("anna", custodians)),
+            harness.prepared("gateway-w", share_grant(read_at, "wholesaler")),
+        ],
         [
             harness.prepared("gateway-a", rotation(1), key_grant(read_at, epoch=1)),
             harness.prepared("gateway-b", ReaderIntroduce(read_at, digest("Dr B"))),

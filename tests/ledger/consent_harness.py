@@ -20,6 +20,7 @@ from ledger.schema.consent import (
     ProxyAppoint,
     ProxyKeys,
 )
+from ledger.schema.custodians import KeySplit, Share, ShareGrant, Split
 from ledger.schema.fields import (
     BasisKind,
     Deferred,
@@ -186,3 +187,17 @@ def decision(
     assert wanted is not None
     at_ms = harness.next_block.timestamp_ms
     return decide(state, actor(harness, reader), wanted, purpose, at_ms)
+
+
+def key_split(patient: str, custodians: tuple[str, ...], name: str = "split") -> KeySplit:
+    """Splits hospital A's first general key for `patient`."""
+    shares = tuple(Share(each, digest(each), digest(f"{name} {each}")) for each in custodians)
+    return KeySplit(
+        person(patient), GENERAL, HOSPITAL_A, 0, Split(digest(f"shares {name}"), shares)
+    )
+
+
+def share_grant(read: bytes, custodian: str, name: str = "split") -> ShareGrant:
+    """Grants a share of the `key_split` with the same `name`."""
+    granted = KeyGrant(read, GENERAL, 0, digest(f"{name} from {custodian}"))
+    return ShareGrant(HOSPITAL_A, digest(f"{name} {custodian}"), granted)

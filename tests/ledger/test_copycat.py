@@ -77,6 +77,7 @@ SHARED: Final = DECISIONS | {
     "record.move": "scope.erased",
     "record.reseal": "record.not_resealable",
     "record.retract": "record.retracted",
+    "share.grant": "key.granted_already",
     "verification.respond": "verification.answered",
     # These names belong to the organization.
     "category.open": "category.already_open",

@@ -47,6 +47,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     StorageDeclare,
 )
+from ledger.schema.custodians import CustodiansName
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import (
     LotAmend,
@@ -92,10 +93,12 @@ from tests.ledger.consent_harness import (
     grant,
     hold,
     key_grant,
+    key_split,
     plan,
     request,
     revoke,
     rotation,
+    share_grant,
 )
 from tests.ledger.edge_cases.harness import (
     COLD,
@@ -547,6 +550,26 @@ def accessed(run: str) -> Generator[Step, int, tuple[str, bytes]]:
 def grant_key(_: EdgeCaseHarness, run: str) -> Scenario:
     _, read = yield from accessed(run)
     yield example("hospital-a-service", key_grant(read))
+
+
+CUSTODIANS: Final = CustodiansName(("hospital-b", "manufacturer"), "unrestricted")
+
+
+def name_custodians(_: EdgeCaseHarness, __: str) -> Scenario:
+    yield example("hospital-b-admin", CustodiansName(("hospital-a", "manufacturer"), "summaries"))
+
+
+def split_key(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, _read = yield from accessed(run)
+    yield by("hospital-a-admin", CUSTODIANS)
+    yield example("hospital-a-service", key_split(patient, CUSTODIANS.members, run))
+
+
+def grant_share(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, read = yield from accessed(run)
+    yield by("hospital-a-admin", CUSTODIANS)
+    yield by("hospital-a-service", key_split(patient, CUSTODIANS.members, run))
+    yield example("hospital-b-service", share_grant(read, "hospital-b", run))
 
 
 def introduce_reader(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -1069,6 +1092,9 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     log_access_to_records,
     log_access_to_a_category,
     grant_key,
+    name_custodians,
+    split_key,
+    grant_share,
     introduce_reader,
     dispute_access,
     resolve_dispute,

@@ -12,6 +12,6 @@ def erased_hashes(state: StateReader, erasure: bytes) -> tuple[bytes, ...]:
     if entry is None or entry.status != "erased":
         return ()
     found = walk_scope(ScannedState(state), erasure, entry, START)
-    hashes = sorted({each.hash for each in found if each.hash is not None})
+    hashes = sorted({digest for each in found for digest in each.hashes})
     assert all(patient_queries.is_erased(state, each) for each in hashes)
     return tuple(hashes)

@@ -85,6 +85,7 @@ RACE_CODES = {
     "gateway.fenced",
     "key.granted_already",
     "principal.exists",
+    "share.not_held",
     "supply.event_exists",
 }
 """Errors that mean that another scenario or a gateway used the same id or acted first."""
