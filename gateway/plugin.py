@@ -176,6 +176,9 @@ def open_plugin(
     if gateway is not None:
         backend.health.gateway = gateway
         backend.health.warning_sources.append(gateway.warnings)
+        backend.health.warning_sources.append(
+            lambda: gateway.splitter.warnings(in_production=not config.development)
+        )
         plugin = GatewayPlugin(gateway, config.workers)
         with ExitStack() as opened:
             opened.callback(plugin.close)

@@ -6,7 +6,7 @@ access and then waits here.
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +16,10 @@ from gateway.core.chain import Chain
 from gateway.core.errors import ReadError, Unavailable, Unreadable
 from gateway.keys.keyring import Keyring
 from ledger import queries
+from ledger.authority import is_organization_suspended
+from ledger.records.custodians import granted_shares
+from ledger.schema.custodians import KEY_SPLIT
+from ledger.schema.record import KEY_GRANT
 from ledger.state import decoded
 from ledger.succession import acting_for
 
@@ -107,9 +111,27 @@ class AwaitedKeys:
         return height
 
     async def _not_granted(self, name: CategoryName) -> Unavailable:
-        return Unavailable(
-            "key.not_granted", await self._chain.in_thread(lambda: self._explain_wait(name))
-        )
+        def explain() -> str:
+            return "; ".join((self._explain_wait(name), *self._explain_shares(name)))
+
+        return Unavailable("key.not_granted", await self._chain.in_thread(explain))
+
+    def _explain_shares(self, name: CategoryName) -> Iterator[str]:
+        """Yields what is wrong with each custodian whose share of the key `name` is lacking."""
+        state, reader = decoded(self._chain.state), self._chain.owner
+        if (split := KEY_SPLIT.get(state, *name.parts)) is None:
+            return
+        granted = granted_shares(state, KEY_GRANT.key(*name.parts, reader), reader, split)
+        for each in granted:
+            try:
+                self._keyring.share(name, each.sealed, each.commitment, each.custodian)
+            except Tampered as error:
+                yield f"its key custodian {error.cause}"
+        for member in sorted(set(split.custodians) - {each.custodian for each in granted}):
+            if is_organization_suspended(state, member):
+                yield f"its key custodian {member} is suspended or has left"
+            else:
+                yield f"its key custodian {member} is unreachable or has not granted its share"
 
     def _explain_wait(self, name: CategoryName) -> str:
         state = decoded(self._chain.state)

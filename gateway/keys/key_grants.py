@@ -13,11 +13,12 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
+from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.core.chain import Chain
 from gateway.core.failures import Failures
-from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock, Follower
+from gateway.core.follower import CHECKPOINT_BLOCKS, BlockConsumer, FollowedBlock, Follower
 from gateway.database import Database, cursors
 from gateway.database.sqlite import in_memory
 from gateway.keys.inheritance import Inheritance
@@ -76,9 +77,12 @@ class KeyGranter:
         If an organization uses emergency access unusually often, logs a warning of possible abuse.
         The keys are still granted, because a major accident also causes many emergencies.
         """
-        accesses = list(_logged_accesses(block))
+        accesses = list(logged_accesses(block))
         if cited := _emergencies(block):
             await self._chain.in_thread(lambda: self._warn_of_surges(cited))
+        await self._serve(accesses)
+
+    async def _serve(self, accesses: Sequence[bytes]) -> None:
         for _ in range(ATTEMPTS_MAX):
             due = await self._pending(accesses)
             if not due:
@@ -140,7 +144,9 @@ class KeyGranter:
                     name = CategoryName(patient, content.category, content.author, epoch)
                     yield PendingGrant(access, name, reader, inherited.get(content.author))
 
-    def _grantable(self, entry: AccessEntry, inherited: Container[bytes]) -> list[AccessedContent]:
+    def _grantable(
+        self, entry: AccessEntry, inherited: Container[bytes], /
+    ) -> list[AccessedContent]:
         """Returns the contents of the access `entry` whose keys this gateway must grant."""
         is_foreign, owner = entry.organization != self._chain.member, self._chain.owner
         return [
@@ -165,7 +171,7 @@ class KeyGranter:
 
         def seal() -> None:
             for each, key in available:
-                builder.grant_key(each.access, key, each.reader, each.predecessor)
+                self._add(builder, each, key)
 
         await self._chain.in_thread(seal)
         try:
@@ -177,7 +183,10 @@ class KeyGranter:
         _LOG.info("granted %d keys at height %d", len(available), committed.height)
         return True
 
-    async def _key(self, name: CategoryName, predecessor: str | None) -> CategoryKey | None:
+    def _add(self, builder: TransactionBuilder, due: PendingGrant, key: CategoryKey) -> None:
+        builder.grant_key(due.access, key, due.reader, due.predecessor)
+
+    async def _key(self, name: CategoryName, predecessor: str | None, /) -> CategoryKey | None:
         try:
             if predecessor is None:
                 key = await self._keyring.find(name)
@@ -199,11 +208,12 @@ def may_have_access(
 ) -> bool:
     """Returns False if no access that `block` logs `matters`. This runs in the event loop, so it
     returns True without looking if there are many accesses."""
-    entries = (ACCESS.get(decoded(state), each) for each in _logged_accesses(block))
+    entries = (ACCESS.get(decoded(state), each) for each in logged_accesses(block))
     return len(block.actions) > INSPECTED_ACCESSES_MAX or any(map(matters, filter(None, entries)))
 
 
-def _logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
+def logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
+    """Yields the IDs of the accesses that `block` logs."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms)
@@ -251,12 +261,17 @@ async def run_standby(
 
     while True:
         await until(needed=True)
-        with closing(in_memory()) as scratch:
-            heights = cursors.Cursors(scratch)
-            start = max(regular(), chain.tip().height - CHECKPOINT_BLOCKS)
-            await chain.in_thread(partial(heights.advance, granter.name, start))
-            follower = Follower(chain, heights, [granter], Failures(scratch, chain))
-            async with asyncio.TaskGroup() as tasks:
-                following = tasks.create_task(follower.run())
-                await until(needed=False)
-                following.cancel()
+        start = max(regular(), chain.tip().height - CHECKPOINT_BLOCKS)
+        async with asyncio.TaskGroup() as tasks:
+            following = tasks.create_task(follow_in_memory(chain, [granter], start))
+            await until(needed=False)
+            following.cancel()
+
+
+async def follow_in_memory(chain: Chain, consumers: Sequence[BlockConsumer], start: int) -> None:
+    """Runs `consumers` on the blocks after height `start`, without the database, until canceled."""
+    with closing(in_memory()) as scratch:
+        heights = cursors.Cursors(scratch)
+        for each in consumers:
+            await chain.in_thread(partial(heights.advance, each.name, start))
+        await Follower(chain, heights, consumers, Failures(scratch, chain)).run()

@@ -11,13 +11,14 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
+from client.crypto.shares import combine, open_share
 from client.errors import NotARecipient, Tampered
 from gateway.core.chain import Chain
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from ledger.access import patient_queries
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.record import KEY_GRANT
+from ledger.schema.record import KEY_GRANT, SHARES, GrantedShare
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -75,11 +76,15 @@ class Keyring:
             if has_vault and (kept := self.kept(name)) is not None:
                 return kept
         tampered: Tampered | None = None
-        for digest in self._seal_attachments(self._chain.state, name):
-            if digest in self._foreign_seals:
+        for source in self._sources(self._chain.state, name):
+            if source in self._foreign_seals:
                 continue
             try:
-                key = self._open(digest, name)
+                key = (
+                    self._open(source, name)
+                    if isinstance(source, bytes)
+                    else self._join(source, name)
+                )
             except Tampered as error:
                 tampered = error
                 continue
@@ -107,8 +112,11 @@ class Keyring:
                 if not is_erased(scope_of(state, key.name.owner), key.name.category):
                     store(key)
 
-    def _seal_attachments(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
-        """Yields the hashes of the attachments that may have this organization's copy of a key."""
+    def _sources(
+        self, state: StateReader, name: CategoryName
+    ) -> Iterator[bytes | tuple[GrantedShare, ...]]:
+        """Yields the hashes of the attachments that may have this organization's copy of a key,
+        and then its shares if both are granted."""
         place = (name.owner, name.category, name.author, name.epoch)
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:
@@ -116,6 +124,29 @@ class Keyring:
         key_grant = KEY_GRANT.get(decoded(state), *place, self._chain.owner)
         if key_grant is not None and key_grant.sealed is not None:
             yield key_grant.sealed
+        if key_grant is not None and len(key_grant.shares) == SHARES:
+            yield key_grant.shares
+
+    def _join(self, shares: tuple[GrantedShare, ...], name: CategoryName) -> CategoryKey | None:
+        try:
+            first, second = (
+                self.share(name, it.sealed, it.commitment, it.custodian) for it in shares
+            )
+        except Tampered:
+            return None  # The author can still grant the key. If not, `AwaitedKeys` reports this.
+        return None if first is None or second is None else combine(first, second)
+
+    def share(
+        self, name: CategoryName, digest: bytes, commitment: bytes, sender: str
+    ) -> CategoryKey | None:
+        """Returns the share of the key `name` that the member `sender` sealed to this organization,
+        or None if its attachment is not here. Raises `Tampered` if it is wrong. Blocking."""
+        try:
+            seals = self._chain.sealed_key(digest)
+        except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+            return None
+        chain_id, keyring = self._chain.network.chain_id, self._chain.wallet.keyring()
+        return open_share(seals, name, chain_id, keyring, commitment, sender)
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:

@@ -50,12 +50,14 @@ from gateway.keys.rights import (
     may_be_sealed_to_old_key,
     standing_readers,
 )
+from gateway.keys.splitting import usable_custodians
 from gateway.keys.vault import Vault
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
+from ledger.schema.custodians import ShareGrant
 from ledger.schema.record import KeyGrant
 from ledger.state import DecodedState, decoded
 from node.backend import FollowedAction
@@ -83,6 +85,7 @@ class KeyRotator(BlockConsumer):
             EmergencyClose,
             EmergencyReview,
             KeyGrant,
+            ShareGrant,
             *IDENTITY_ACTIONS,
         }
     )
@@ -105,7 +108,9 @@ class KeyRotator(BlockConsumer):
         await self.rotate(names)
         await self.expiry.watch(names)
         # Skip key grants: there is one for every access, and they never end an epoch.
-        ending = [each for each in block.actions if not isinstance(each.action, KeyGrant)]
+        ending = [
+            each for each in block.actions if not isinstance(each.action, KeyGrant | ShareGrant)
+        ]
         for patient in (*_patients(ending), *relinked):
             await self._seal_to_patient(await self._own_keys(patient))
 
@@ -235,6 +240,7 @@ class KeyRotator(BlockConsumer):
         builder = self._chain.builder()
 
         def seal() -> list[CategoryKey]:
+            builder.custodians = usable_custodians(self._chain)
             # The new key is random, so a zero placeholder can stand in for the current secret.
             return [
                 builder.rotate_category(CategoryKey(each.name, bytes(32)), each.recipients)
@@ -271,8 +277,8 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
                 found[owner_of(action.consent)] = None
             case EmergencyClose() | EmergencyReview():
                 found[owner_of(action.emergency)] = None
-            case KeyGrant():
-                found[owner_of(action.access)] = None
+            case KeyGrant(access=access) | ShareGrant(grant=KeyGrant(access=access)):
+                found[owner_of(access)] = None
             case _:
                 pass
     return list(found)

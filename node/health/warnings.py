@@ -31,6 +31,8 @@ WarningCode = Literal[
     "gateway.subscriptions",
     "gateway.damaged_row",
     "gateway.old_database",
+    "gateway.custodians",
+    "gateway.key_shares",
     "gateway.superseded",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)

@@ -57,15 +57,14 @@ SOON_S = 30.0
 class Hospitals:
     """The genesis and staff wallets, seeded so that runs are identical."""
 
+    names: ClassVar[tuple[str, ...]] = ("hospital-a", "hospital-b", "wholesaler")
     roles: ClassVar[dict[str, Role]] = {"wholesaler": "wholesaler"}
     prefixes: ClassVar[dict[str, tuple[str, ...]]] = {"hospital-a": PREFIXES["manufacturer"]}
 
     def __init__(self, parameters: Parameters | None = None) -> None:
         self.random = random.Random(7).randbytes
         self.validator = SigningKey(b"v" * 32)
-        self.staff = {
-            name: self._staff(name) for name in ("hospital-a", "hospital-b", "wholesaler")
-        }
+        self.staff = {name: self._staff(name) for name in self.names}
         node = NodeEntry(
             self.validator.public, transport_certificate(self.validator), ("127.0.0.1:1",)
         )

@@ -1,0 +1,205 @@
+"""Tests that custodians stand in for an author whose gateway is down (ADR 0067)."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from itertools import combinations
+
+import pytest
+from msgspec.structs import replace
+
+from client.builder import Network
+from client.crypto.category import CategoryKey
+from client.crypto.shares import combine
+from gateway.core.errors import Unavailable
+from gateway.keys import share_grants, splitting
+from gateway.records.writing import Destination
+from ledger.access.patient_queries import is_erased
+from ledger.ids import emergency_summary, restricted_category
+from ledger.schema.consortium import OrganizationSuspend, ProposalVote
+from ledger.schema.custodians import (
+    CUSTODIAN_PAIR,
+    KEY_SPLIT,
+    Coverage,
+    CustodiansName,
+    ShareGrant,
+    Split,
+)
+from ledger.schema.identity import OrganizationRekey
+from ledger.schema.record import KeyGrant
+from ledger.state import decoded
+from tests.gateway.following import epochs, log
+from tests.gateway.harness import HOUR_MS, Harness, Hospitals
+from tests.ledger.harness import member
+from tests.support.encryption import hybrid_key
+from tests.support.waiting import async_until
+
+A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
+TEXT = b'{"resourceType":"Condition"}'
+
+
+class FourNodes(Hospitals):
+    names = (A, B, M, W)
+    prefixes = {}  # noqa: RUF012
+
+    def __init__(self) -> None:
+        super().__init__()
+        members = tuple(
+            replace(it, node=it.node or member(it.id, it.role).node) for it in self.genesis.members
+        )
+        self.genesis = replace(self.genesis, members=members)
+        self.network = Network(self.genesis.chain_id, self.genesis.hash)
+
+
+@pytest.fixture(scope="module")
+def hospitals() -> Hospitals:
+    return FourNodes()
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(share_grants, "AUTHOR_WAIT_S", 0.01)
+    monkeypatch.setattr(splitting, "POLL_S", 0.01)
+
+
+@asynccontextmanager
+async def running(harness: Harness, *members: str) -> AsyncIterator[None]:
+    sites = [{A: harness.a, B: harness.b}.get(it) or harness.hospital(it) for it in members]
+    async with asyncio.TaskGroup() as tasks:
+        started = [tasks.create_task(each.gateway.run()) for each in sites]
+        yield
+        for each in started:
+            each.cancel()
+
+
+async def name(harness: Harness, *members: str, coverage: Coverage = "unrestricted") -> None:
+    administrator = harness.hospitals.staff[A]["administrator"]
+    assert (await harness.submit(administrator, CustodiansName(members, coverage))).ok
+
+
+async def write(harness: Harness, category: bytes | None = None) -> bytes:
+    """Writes to Anna's emergency summary, or to `category`."""
+    anna = harness.anna.principal
+    to = Destination(anna, category or emergency_summary(anna))
+    return (
+        await harness.a.gateway.writer.write([to], lambda it: it.put(to, TEXT), has_room=True)
+    ).outcome
+
+
+def split_of(harness: Harness, record: bytes) -> Split | None:
+    return KEY_SPLIT.get(decoded(harness.solo.store.state), *harness.name(record).parts)
+
+
+@pytest.mark.parametrize("custodians", [(M, W), (W, B)])
+async def test_reads_without_the_author_until_the_consent_ends(
+    harness: Harness, custodians: tuple[str, str]
+) -> None:
+    await harness.register()
+    await name(harness, *custodians)
+    record = await write(harness)
+    assert (
+        split_of(harness, await write(harness, restricted_category(harness.anna.principal))) is None
+    )
+    await harness.grant(until_ms=harness.clock.now_ms + HOUR_MS)
+    async with running(harness, *custodians):
+        (opened,) = await harness.b.reader.open(harness.b.requester(), [record])
+    assert (opened.content, len(harness.accesses())) == (TEXT, 1)
+    harness.clock.now_s += 7_200
+    later = await write(harness)
+    assert harness.name(later).epoch == 1
+    assert split_of(harness, later) is not None
+
+
+async def test_new_patients_key_commits_with_its_shares(harness: Harness) -> None:
+    await name(harness, M, W)
+    writer = harness.a.gateway.writer
+    patient = writer.new_patient(demo_wallet=False)
+    written = await writer.write(
+        [], lambda it: it.put(Destination(patient.principal), TEXT), patients=[patient]
+    )
+    assert split_of(harness, written.outcome) is not None
+
+
+async def test_reader_names_an_absent_or_lying_custodian(harness: Harness) -> None:
+    await harness.register()
+    await name(harness, M, W)
+    record = await write(harness)
+    access = await log(harness, harness.b, await harness.grant(), records=[record])
+    async with running(harness, M):
+        await async_until(lambda: epochs(harness) == [0])
+    hasty = harness.hospital(B, grant_timeout_s=0.01).reader
+    with pytest.raises(
+        Unavailable, match=f"{A}'s node to grant the key; its key custodian {W} is unreachable"
+    ):
+        await hasty.open(harness.b.requester(), [record])
+    builder, key, split = (
+        harness.hospital(W).chain.builder(),
+        harness.name(record),
+        split_of(harness, record),
+    )
+    assert split is not None
+    wrong = builder._seal(CategoryKey(key, bytes(32)), (harness.b.chain.recipient,))
+    builder.add(
+        ShareGrant(key.author, split.shares[1].commitment, KeyGrant(access, key.category, 0, wrong))
+    )
+    assert (await harness.finish(builder)).ok
+    with pytest.raises(Unavailable, match=f"{W} sent a wrong key share"):
+        await hasty.open(harness.b.requester(), [record])
+    async with running(harness, A):
+        (opened,) = await harness.b.reader.open(harness.b.requester(), [record])
+    assert opened.content == TEXT
+
+
+async def test_changes_renew_the_shares_and_teach_a_custodian_nothing(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    keyring, state, key = (
+        harness.hospital(W).keyring,
+        harness.solo.store.state,
+        harness.name(record),
+    )
+    shares, seen = [], []
+
+    async def settled() -> Split | None:
+        await async_until(lambda: not (harness.a.gateway.splitter.document() or {})["splitting"])
+        assert all(is_erased(state, each) for each in seen)
+        if split := split_of(harness, record):
+            seen.append(split.sealed)
+        return split
+
+    await name(harness, M, W)
+    async with running(harness, A):
+        for pair in ((M, W), (W, M), (B, W), (M, W)):
+            await name(harness, *pair)
+            split = await settled()
+            assert split is not None
+            assert split.custodians == pair
+            share = keyring.share(key, split.sealed, split.shares[pair.index(W)].commitment, A)
+            assert share is not None
+            shares.append(share)
+        rekey = OrganizationRekey(hybrid_key(b"n" * 32), 0)
+        assert (await harness.submit(harness.hospitals.staff[M]["administrator"], rekey)).ok
+        assert await settled()
+        by_another_client = await harness.put(TEXT, await harness.open_summary())
+        await async_until(lambda: split_of(harness, by_another_client) is not None)
+        await name(harness, M, W, coverage="summaries")
+        assert await settled() is None
+        await name(harness)
+        await settled()
+    assert list(CUSTODIAN_PAIR.scan(state)) == []
+    assert len(set(shares)) == 4
+    assert harness.general not in [*shares, *(combine(*it) for it in combinations(shares, 2))]
+    assert keyring.search(key) is None
+
+
+async def test_writes_continue_while_a_custodian_is_suspended(harness: Harness) -> None:
+    await harness.register()
+    await name(harness, M, W)
+    staff = harness.hospitals.staff
+    builder = harness.builder(staff[A]["administrator"])
+    proposal = builder.open_proposal(OrganizationSuspend(W))
+    assert (await harness.finish(builder)).ok
+    for each in (A, B, M):
+        await harness.submit(staff[each]["administrator"], ProposalVote(proposal, "for"))
+    assert split_of(harness, await write(harness)) is None
+    (warning,) = harness.a.gateway.splitter.warnings(in_production=False)
+    assert f"{W} is suspended" in warning.cause
