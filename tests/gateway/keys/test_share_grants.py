@@ -16,12 +16,19 @@ from gateway.keys import share_grants, splitting
 from gateway.records.writing import Destination
 from ledger.access.patient_queries import is_erased
 from ledger.ids import emergency_summary, restricted_category
-from ledger.schema.consortium import OrganizationSuspend, ProposalVote
+from ledger.schema.consortium import (
+    OrganizationRemove,
+    OrganizationSuspend,
+    ProposalVote,
+    Subject,
+    ValidatorRemove,
+)
 from ledger.schema.custodians import (
     CUSTODIAN_PAIR,
     KEY_SPLIT,
     Coverage,
     CustodiansName,
+    KeySplit,
     ShareGrant,
     Split,
 )
@@ -191,15 +198,39 @@ async def test_changes_renew_the_shares_and_teach_a_custodian_nothing(harness: H
     assert keyring.search(key) is None
 
 
-async def test_writes_continue_while_a_custodian_is_suspended(harness: Harness) -> None:
+@pytest.mark.parametrize(
+    ("subjects", "fate"),
+    [
+        ([OrganizationSuspend(W)], "is suspended"),
+        ([ValidatorRemove(W, True), OrganizationRemove(W, None, "its stock")], "has left"),
+    ],
+)
+async def test_writes_continue_without_a_custodian(
+    harness: Harness, subjects: list[Subject], fate: str
+) -> None:
     await harness.register()
     await name(harness, M, W)
     staff = harness.hospitals.staff
-    builder = harness.builder(staff[A]["administrator"])
-    proposal = builder.open_proposal(OrganizationSuspend(W))
-    assert (await harness.finish(builder)).ok
-    for each in (A, B, M):
-        await harness.submit(staff[each]["administrator"], ProposalVote(proposal, "for"))
+    for subject in subjects:
+        builder = harness.builder(staff[A]["administrator"])
+        proposal = builder.open_proposal(subject)
+        assert (await harness.finish(builder)).ok
+        for each in (A, B, M):
+            await harness.submit(staff[each]["administrator"], ProposalVote(proposal, "for"))
     assert split_of(harness, await write(harness)) is None
     (warning,) = harness.a.gateway.splitter.warnings(in_production=False)
-    assert f"{W} is suspended" in warning.cause
+    assert f"{W} {fate}" in warning.cause
+
+
+async def test_custodian_names_an_author_whose_share_is_wrong(harness: Harness) -> None:
+    await harness.register()
+    await name(harness, B, W)
+    record = await write(harness)
+    split, builder = split_of(harness, record), harness.a.chain.builder()
+    assert split is not None
+    builder.add(KeySplit(*harness.name(record).parts, replace(split, sealed=builder._attach(b"?"))))
+    assert (await harness.finish(builder)).ok
+    await log(harness, harness.b, await harness.grant(), records=[record])
+    async with running(harness, B):
+        await async_until(lambda: any(A in each.cause for each in harness.b.gateway.warnings()))
+    assert epochs(harness) == []
