@@ -121,6 +121,12 @@ def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
         yield network, switch
 
 
+def limit_uplink(name: str, rate: str) -> None:
+    """Limits what the node sends to `rate`, such as `10mbit`."""
+    shape = ("tbf", "rate", rate, "burst", "32k", "latency", "100ms")
+    _run("tc", "-n", _name(name), "qdisc", "replace", "dev", "eth0", "root", *shape)
+
+
 def address(name: str) -> str:
     """Returns the node's IP address."""
     return f"10.77.0.{NODES.index(name) + 1}"
