@@ -199,7 +199,9 @@ class Client:
 
         Raises `ApiError` with the ledger's code if the transaction is rejected.
         """
-        built = builder.sign(await self.signing_ms(time.time_ns() // 1_000_000) + VALIDITY_MS)
+        built = builder.sign(
+            await self.signing_ms(time.time_ns() // 1_000_000) + VALIDITY_MS + builder.transfer_ms
+        )
         outcome = await self.submit(built.raw, built.attachments)
         if (result := outcome.result) is not None and not result.ok:
             cause = "the ledger rejected the transaction"

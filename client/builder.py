@@ -39,6 +39,7 @@ from client.crypto.note import seal_note
 from client.crypto.product_key import KEY_BYTES, seal_product_key
 from client.crypto.sealing import Random
 from client.crypto.shares import Custodians, commitment_of, split
+from client.transfers import transfer_s
 from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
 from ledger.ids import RANDOM_BYTES, event_record, new_case_id, new_consent_id, new_record_id
@@ -189,6 +190,12 @@ class TransactionBuilder:
     @property
     def size(self) -> int:
         return len(self._actions)
+
+    @property
+    def transfer_ms(self) -> int:
+        """How much longer the transaction must stay valid so that its attachments can be copied."""
+        size = sum(map(len, self._attachments.values())) + sum(self._uploaded.values())
+        return 1_000 * transfer_s(size)
 
     def new_id(self) -> bytes:
         """Returns a new random ID that only this sender can introduce, for a recall, a proposal, a

@@ -29,15 +29,15 @@ from chain.keys import SigningKey, without_suite
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
+from client.transfers import PROGRESS_BYTES, REPLICATING, TRANSFER_S_MAX, transfer_s
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
 T = TypeVar("T")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
 """The size of the largest possible record, when it is encrypted."""
-PROGRESS_BYTES: Final = 64 << 10
-"""A download fails if receiving this many bytes ever takes longer than a request's deadline.
-Otherwise, a node could drag it out forever by sending a byte at a time."""
+SMALL_BODY_BYTES: Final = 256 << 10
+"""A request with a larger body gets additional time, in proportion to its size."""
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
@@ -186,8 +186,10 @@ class Transport:
         """Calls `attempt(deadline)` until it succeeds. Returns its result and the attempt count.
 
         If the deadline cuts off the last attempt, raises the previous, more informative error.
+        The deadline starts again whenever the node reports that it is copying attachments.
         """
         deadline_s = time.monotonic() + self.retry_policy.deadline_s
+        latest_s = deadline_s + TRANSFER_S_MAX
         attempts = 0
         last_error: ApiError | None = None
         while True:
@@ -199,6 +201,8 @@ class Transport:
             except ApiError as error:
                 error.attempts = attempts
                 raise
+            if failure.code == REPLICATING:
+                deadline_s = min(time.monotonic() + self.retry_policy.deadline_s, latest_s)
             if failure.code != _TIMEOUT:
                 last_error = failure
             elif last_error is not None:
@@ -280,9 +284,13 @@ class Transport:
     async def _send(self, call: Request, deadline_s: float, token: Token | None = None) -> Response:
         left_s = min(self.retry_policy.attempt_s, deadline_s - time.monotonic())
         body = call.body() if callable(call.body) else call.body
+        size = len(body) if isinstance(body, bytes) else int(call.headers.get("Content-Length", 0))
+        if size > SMALL_BODY_BYTES:
+            # Buffers hide an upload's progress, and a gateway is silent while it replicates.
+            left_s += transfer_s(size)
         bearer = {} if token is None else {"Authorization": f"Bearer {token.text}"}
         try:
-            async with asyncio.timeout(left_s):
+            async with asyncio.timeout(left_s) as limit:
                 response = await self._session.request(
                     call.method,
                     self._url(call.path, call.query),
@@ -294,8 +302,9 @@ class Transport:
                 if call.streamed and response.status == HTTPStatus.OK:
                     return Response(response.status, b"", unread=response)
                 async with response:
+                    chunks = _extending(limit, self.retry_policy.attempt_s, response)
                     return await _read_response(
-                        response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
+                        response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                     )
         except aiohttp.ClientSSLError:
             raise ApiError(
@@ -446,8 +455,23 @@ async def _collect(chunks: AsyncIterator[bytes], bytes_max: int) -> bytes | None
     return bytes(body)
 
 
-async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Response:
-    body = await _collect(response.content.iter_any(), bytes_max)
+async def _extending(
+    limit: asyncio.Timeout, by_s: float, response: aiohttp.ClientResponse
+) -> AsyncIterator[bytes]:
+    """Yields the body of `response`, and sets `limit` to `by_s` after every `PROGRESS_BYTES`."""
+    size = 0
+    async for chunk in response.content.iter_any():
+        size += len(chunk)
+        if size >= PROGRESS_BYTES:
+            size = 0
+            limit.reschedule(asyncio.get_running_loop().time() + by_s)
+        yield chunk
+
+
+async def _read_response(
+    response: aiohttp.ClientResponse, chunks: AsyncIterator[bytes], bytes_max: int
+) -> Response:
+    body = await _collect(chunks, bytes_max)
     if body is None:
         raise unusable(f"the response exceeds {bytes_max} bytes")
     retry_after = response.headers.get("Retry-After", "")

@@ -129,6 +129,10 @@ class Backend(Protocol):
     def pending(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is in the mempool."""
 
+    def is_replicating(self, transaction_id: bytes) -> bool:
+        """Returns whether the transaction is pending, a quorum is connected, and peers are still
+        fetching its attachments from this node."""
+
     async def confirm_current(self) -> bool:
         """Returns whether the store has every block that any node had committed before this call.
         Asks the validators, and returns False if a quorum does not confirm it within a second."""

@@ -30,6 +30,8 @@ T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
 """How many blocks' worth of this member's transactions can be pending before the node delays new
 submissions."""
+SERVING_PAUSE_S: Final = 20.0
+"""The longest pause in a transfer to peers. A peer may need this long to reconnect and ask again."""
 BACKLOG_S: Final = 1.0
 """The longest time that a submission is delayed because of a backlog in the mempool."""
 
@@ -160,6 +162,13 @@ class NodeBackend:
 
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._node.parts.mempool
+
+    def is_replicating(self, transaction_id: bytes) -> bool:
+        parts = self._node.parts
+        entry = parts.mempool.get(transaction_id)
+        if entry is None or entry.inline is not None:
+            return False
+        return parts.clock.monotonic_s() - entry.served_s < SERVING_PAUSE_S and self.can_commit()
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         tip = self.fresh(self._node.waiting.height)

@@ -254,12 +254,12 @@ class Health:
     def _stalled_s(self, now_s: float) -> float | None:
         """Returns for how many seconds a transaction has waited without a new block, or None if
         none waits or a block was just committed. Only transactions that this node could propose, or
-        that were submitted to it, count."""
+        that were submitted to it, count. Sending their attachments is not waiting."""
         idle_s = self._observed.idle_s(now_s)
         if idle_s < MOVING_S:
             return None
         waiting = [*self._mempool.oldest_per_sender(now_s, SAMPLED_MAX)]
         if (own := self._mempool.oldest_own) is not None:
             waiting.append(own)
-        waiting_s = max((now_s - entry.received_s for entry in waiting), default=None)
+        waiting_s = max((now_s - max(it.received_s, it.served_s) for it in waiting), default=None)
         return None if waiting_s is None else min(idle_s, waiting_s)

@@ -49,7 +49,8 @@ class NoQuorum(MedlockError):  # noqa: N818 - names the condition
     """The network cannot commit transactions right now.
 
     If `submitted` is true, the transaction was sent and may still be committed before it expires,
-    so a caller that retries must allow for it having taken effect.
+    so a caller that retries must allow for it having taken effect. The code is then
+    `transaction.timeout`, because the validators may well be connected.
     """
 
     code = "network.no_quorum"
@@ -58,7 +59,14 @@ class NoQuorum(MedlockError):  # noqa: N818 - names the condition
 
     def __init__(self, *, submitted: bool) -> None:
         self.kind = Kind.OUTCOME_UNKNOWN if submitted else Kind.UNAVAILABLE
-        super().__init__(cause=f"{self.cause}; the write may still commit" if submitted else "")
+        if submitted:
+            super().__init__(
+                "transaction.timeout",
+                "the write was sent, but the validators did not confirm it in time; it may still "
+                "commit",
+            )
+        else:
+            super().__init__()
         self.status = Kind.UNAVAILABLE.status  # Clients honor Retry-After with 503, but not 504.
         self.submitted = submitted
 
@@ -209,8 +217,9 @@ class Chain:
         return is_valid and not is_suspended(state, Actor(service, self.member))
 
     def sign(self, builder: TransactionBuilder) -> BuiltTransaction:
-        """Signs the transaction in `builder`, making it valid for `VALIDITY_MS`."""
-        built = builder.sign(self.next_block_ms() + VALIDITY_MS)
+        """Signs the transaction in `builder`, making it valid for `VALIDITY_MS` plus the time
+        that copying its attachments may take."""
+        built = builder.sign(self.next_block_ms() + VALIDITY_MS + builder.transfer_ms)
         if built.left_out:
             _LOG.warning(
                 "skipped %d key recipients because their encryption keys on the ledger are "
@@ -232,6 +241,7 @@ class Chain:
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
         """Submits a signed transaction and waits until it is committed. Safe to retry.
+        The wait of `timeout_s` starts again as long as peers are fetching its attachments.
 
         Raises `Rejected` (on admission or in the block), `InvalidMessage`, `Busy` (nothing was
         sent), or `NoQuorum` if the transaction was not committed in time.
@@ -243,6 +253,8 @@ class Chain:
             transaction_id = await self._backend.submit(built.raw, inline)
             try:
                 committed = await self._backend.committed(transaction_id, timeout_s)
+                while committed is None and self._backend.is_replicating(transaction_id):
+                    committed = await self._backend.committed(transaction_id, timeout_s)
             except Busy:  # This node no longer waits for it, but the others may have it.
                 committed = None
         if committed is None:

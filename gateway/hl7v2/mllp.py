@@ -42,7 +42,7 @@ END: Final = b"\x1c\r"
 HEAD_BYTES: Final = 64 << 10
 HANDSHAKE_S_MAX: Final = 10.0
 TRANSFER_S_MAX: Final = 60.0
-"""Separate timeout for reading a message's start, reading its rest, and sending the reply."""
+"""The time allowed for reading each `HEAD_BYTES` of a message, and for sending the reply."""
 _UNKNOWN_SENDER: Final = Problem(
     "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
 )
@@ -223,10 +223,11 @@ async def _read_rest(reader: asyncio.StreamReader, head: bytes, bytes_max: int) 
     """Reads the rest of the message that starts with `head`, and returns the whole message. An
     oversized one is cut off soon after `bytes_max`."""
     pieces, size, is_last = [head], len(head), False
-    async with asyncio.timeout(TRANSFER_S_MAX):
+    async with asyncio.timeout(TRANSFER_S_MAX) as limit:
         while not is_last:
             piece, is_last = await _read_piece(reader)
             if size <= bytes_max:
                 pieces.append(piece)
                 size += len(piece)
+                limit.reschedule(asyncio.get_running_loop().time() + TRANSFER_S_MAX)
     return b"".join(pieces)

@@ -23,6 +23,10 @@ from gateway.repository.resources import FoundVersion
 from gateway.repository.search_results import find, index_batch
 from gateway.repository.transactions import StepResult, Transaction
 from gateway.repository.writes import Writes, retry_lost_races
+from ledger import queries
+from ledger.identity.persons import same_person
+from ledger.ids import new_record_id
+from ledger.state import decoded
 from node.backend import Busy
 
 
@@ -118,3 +122,19 @@ class Repository(Context):
         (change,) = transaction.changes
         assert change.destination is not None, "a created resource must have a destination"
         return entries[0].resource or binary, change.destination
+
+    def upload_record(self, owner: bytes) -> tuple[bytes, bool]:
+        """Returns the record ID for a raw Binary of `owner`, and whether an earlier request with
+        the same idempotency key has stored it. The ID cannot depend on the content, because it is
+        needed to encrypt the first byte. Blocking."""
+        chain = self.store.chain
+        state = decoded(chain.state)
+        entry = SingleWrite(0, None, {"resourceType": "Binary"}, Request("POST", "Binary"))
+
+        def record_for(patient: bytes) -> bytes:
+            return new_record_id(patient, self.random_for(entry, patient)(16), chain.owner)
+
+        for record in map(record_for, same_person(state, owner)):
+            if queries.record(state, record) is not None:
+                return record, True
+        return record_for(owner), False

@@ -103,6 +103,9 @@ class Transaction:
         self._conditions = lookups(self._entries)
         self._names = client_ids.new_names(self._entries)
         self._is_repeatable = context.caller.idempotency_key is not None
+        first = self._entries[:1] if self._is_repeatable else ()
+        self._repeat = [context.random_for(each)(16) for each in first]
+        """Names the lock at which a retry waits, instead of sending the same content again."""
         self._type_of = cache(context.store.record_index.type_of)
         self.changes: list[_Change] = []
         self._requests: list[tuple[Step, AccessRequest]] = []
@@ -120,6 +123,7 @@ class Transaction:
         what the earlier has created. Raises `Busy` after waiting too long."""
         store = self._store
         async with (
+            store.names.claimed(self._repeat) if self._repeat else nullcontext(),
             store.conditional if self._conditions else nullcontext(),
             store.names.claimed(self._names),
             store.known_patients.claimed(self._patients.people),

@@ -68,6 +68,7 @@ FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
 """The limit on concurrent downloads of large attachments, for each pair of serving peer and
 submitting member. It keeps any one peer or member from blocking the others."""
+PART_ATTEMPTS: Final = 2
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
 """The maximum number of requests from one peer that wait for the object store. Excess ones are
@@ -116,12 +117,14 @@ class Replication:
         serving: Workers,
         objects: ObjectMover | None,
         arrived: Callable[[Sequence[bytes]], None],
+        served: Callable[[Sequence[bytes]], None],
         declared_size: Callable[[bytes], int | None],
         bytes_max: Callable[[], int],
     ) -> None:
         """Of the two thread pools, `workers` stores attachments that votes and blocks need, and
         `serving` handles peers' requests and offers. `objects` reads from the object store.
         `arrived` is called with the hashes of attachments that this node or a peer now has.
+        `served` is called with the hashes of attachments of which a peer was sent a part.
         `declared_size` returns an attachment's size according to its transaction, and `bytes_max`
         returns the largest size allowed."""
         self._me = me
@@ -137,6 +140,7 @@ class Replication:
         """The peers' requests that must wait for the object store."""
         self._object_wanted = asyncio.Event()
         self._arrived = arrived
+        self._served = served
         self._declared_size = declared_size
         self._bytes_max = bytes_max
         self._wanted = Wanted(WANTED_OWNER_MAX)
@@ -363,6 +367,8 @@ class Replication:
     async def _respond(self, member: str, request: AttachmentRequest, workers: Workers) -> None:
         response = await workers.run(lambda: self._read_response(request))
         self._mesh.send(member, Channel.BULK, *encode(response))
+        parts = zip(request.hashes, response.parts, strict=False)
+        self._served([digest for digest, part in parts if part.content])
 
     def _read_response(self, request: AttachmentRequest) -> AttachmentChunk:
         parts: list[AttachmentPart] = []
@@ -615,10 +621,7 @@ class Replication:
                 sources = sum((digest, False) in each.downloads for each in validators if each)
                 may_be_false = sources <= (len(self._validators) - 1) // 3
                 self._wanted.progressed(digest, now_s, now_s - begun_s if may_be_false else None)
-                number = self._requests.number()
-                request = AttachmentRequest(number, (digest,), offset, peer.bytes_max)
-                response = await self._request(member, peer, request)
-                content = b"" if response is None else response.parts[0].content
+                content = await self._next_part(member, digest, offset)
         except AttachmentMismatch:
             self._penalize(member, peer, "attachment.mismatch")
         except (AttachmentErased, QuotaExceeded):
@@ -627,6 +630,16 @@ class Replication:
             # Overwriting an abandoned download can take seconds, and must not delay a vote.
             await (workers if offset >= size else self._serving).run(writer.close)
         return False
+
+    async def _next_part(self, member: str, digest: bytes, offset: int) -> bytes:
+        """Returns the part of an attachment at `offset`, or nothing if `member` does not send it.
+        A failed request is repeated, because the parts so far would otherwise be lost."""
+        peer = self._peers[member]
+        for _ in range(PART_ATTEMPTS):
+            request = AttachmentRequest(self._requests.number(), (digest,), offset, peer.bytes_max)
+            if (response := await self._request(member, peer, request)) is not None:
+                return response.parts[0].content
+        return b""
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
         """Stops fetching the attachments in `kept`, which were just stored. A validator also

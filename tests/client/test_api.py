@@ -23,7 +23,8 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.transport import PROGRESS_BYTES, RetryPolicy, Transport
+from client.transfers import PROGRESS_BYTES
+from client.transport import RetryPolicy, Transport
 from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
 from client.writing import organization_recipient
@@ -207,6 +208,15 @@ async def test_stops_retrying_at_the_deadline(
         error = await failure_of(api.submit(built.raw, built.attachments))
     assert (error.code, error.status) == ("node.no_quorum", 503)
     assert 1 < error.attempts < 60
+
+
+async def test_outlasts_the_deadline_while_the_node_replicates(
+    node: Node, identity: tuple[bytes, SigningKey], built: BuiltTransaction
+) -> None:
+    node.interruptions += [answering(504, "transaction.replicating")] * 30
+    policy = RetryPolicy(deadline_s=1.5, backoff_base_s=0.15, backoff_s_max=0.15)
+    async with connect(node.base, identity, policy) as api:
+        assert (await api.submit(built.raw, built.attachments)).status == "committed"
 
 
 async def test_timeout_reports_the_previous_error(

@@ -10,10 +10,12 @@ import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from functools import partial
+from hashlib import sha256
 from typing import Final
 
 from aiohttp import web
 
+from chain.errors import Rejected
 from client.crypto.category import CategoryKey
 from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.crypto.label import encode_label
@@ -29,12 +31,11 @@ from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_matc
 from gateway.http.fhir.reads import version_in_path
 from gateway.http.fhir.writes import check_query, commit_body
 from gateway.index.record_index import IndexItem
-from gateway.records.writing import Draft
+from gateway.records.writing import Destination, Draft
 from gateway.repository.errors import unknown
 from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.repository.resolving import resolve_record
-from ledger.ids import new_record_id
-from node.api.server.bodies import too_slow
+from node.api.server.bodies import body_chunks
 from node.api.server.body_memory import HELD
 from node.api.server.limits import STREAM_BYTES
 from node.backend import Busy
@@ -44,9 +45,6 @@ from storage.errors import QuotaExceeded
 
 SECURITY_CONTEXT: Final = "X-Security-Context"
 """The header that names the patient of a raw upload, as `Patient/…` (FHIR R4 §2.16.2)."""
-COMMIT_S: Final = 60.0
-"""How long a raw Binary upload may take to be committed, in seconds. This includes sending the
-attachment to a quorum."""
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
@@ -108,11 +106,48 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
         rest, destination = await context.repository.plan_upload(rest)
     except FhirProblem:
         raise _no_owner(422) from None
-    owner = destination.owner
     size = await _declared_size(context)
+    find = partial(context.repository.upload_record, destination.owner)
+    record, _ = await context.in_thread(find)
+    # No fencing token is needed: a retry has the same record ID, which the ledger accepts once.
+    async with context.store.names.claimed([record]):
+        record, is_stored = await context.in_thread(find)
+        if is_stored:
+            return await _repeated(context, record, {"contentType": media_type, **rest})
+        return await _store(context, record, destination, (media_type, size, rest))
+
+
+async def _repeated(context: RequestContext, record: bytes, described: Resource) -> web.Response:
+    """Answers a retry of the upload that created `record`. Comparing the two is a logged read."""
+    sent, stored = sha256(), sha256()
+    async for chunk in body_chunks(context.request):
+        sent.update(chunk)
+    stream = await context.store.reader.stream(context.caller.requester, record, 1)
+    parts = BinaryParts(stream.chunks, context.store.chain)
+    await parts.open()
+    async for chunk in parts.as_bytes():
+        stored.update(chunk)
+    if (sent.digest(), described["contentType"]) != (stored.digest(), parts.media_type):
+        raise problem(
+            422,
+            "binary.key_reused",
+            "a different Binary was uploaded with this Idempotency-Key",
+            "http.idempotency-key",
+            fix="use a new key for each upload",
+        )
+    return _response(context, record, stream.entry.timestamp_ms, described, 200)
+
+
+async def _store(
+    context: RequestContext,
+    record: bytes,
+    destination: Destination,
+    binary: tuple[str, int, Resource],
+) -> web.Response:
+    """Commits the body as `record`. `binary` is (its media type, its size, the other elements)."""
+    media_type, size, rest = binary
     head, tail = head_and_tail(media_type, rest)
-    record = new_record_id(owner, context.store.chain.random(16), context.store.chain.owner)
-    key = await context.store.writer.key_for(owner, destination.category)
+    key = await context.store.writer.key_for(destination.owner, destination.category)
     uploaded = await _upload(context, record, key, (head, size, tail))
 
     def compose(draft: Draft) -> None:
@@ -124,9 +159,16 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
     async with context.store.record_index.being_written([record]):
-        written = await context.store.writer.write(
-            [destination], compose, actor=context.caller.requester.principal, timeout_s=COMMIT_S
-        )
+        try:
+            written = await context.store.writer.write(
+                [destination], compose, actor=context.caller.requester.principal
+            )
+        except Rejected as rejection:
+            if rejection.code != "record.exists":
+                raise
+            raise Busy(
+                "gateway.busy", "an earlier upload with this key has just been committed"
+            ) from None
         described: Resource = {"contentType": media_type, **rest}
         return await _created(context, record, written.committed.height, key, described)
 
@@ -193,17 +235,12 @@ async def _upload(
 async def _copy_body(
     context: RequestContext, sealer: ContentSealer, writer: AttachmentWriter, size: int
 ) -> None:
-    content, buffer, seen = context.request.content, bytearray(), 0
+    buffer, seen = bytearray(), 0
 
     def step(raw: bytes) -> None:
         writer.write(sealer.update(base64.b64encode(raw)))
 
-    while not content.at_eof():
-        try:
-            async with asyncio.timeout(CHUNK_S_MAX):
-                chunk = await content.readany()
-        except TimeoutError:
-            raise too_slow() from None
+    async for chunk in body_chunks(context.request):
         buffer += chunk
         seen += len(chunk)
         if seen > size:
@@ -238,15 +275,21 @@ async def _created(
     name = key.name
     item = IndexItem(record, 1, name.category, name.author, at_ms, described)
     await context.in_thread(lambda: context.store.record_index.add([item]))
+    return _response(context, record, at_ms, described, 201)
+
+
+def _response(
+    context: RequestContext, record: bytes, at_ms: int, described: Resource, status: int
+) -> web.Response:
     fhir_id = record_id(record)
     headers = {
         **version_headers(1, at_ms),
         "Location": f"{context.caller.base}/{location('Binary', fhir_id, 1)}",
     }
     if context.prefer.returns == "minimal":
-        return web.Response(status=201, headers=headers)
+        return web.Response(status=status, headers=headers)
     return resource_response(
-        with_server_elements(described, fhir_id, 1, at_ms, context.source), 201, headers
+        with_server_elements(described, fhir_id, 1, at_ms, context.source), status, headers
     )
 
 

@@ -13,7 +13,7 @@ from aiohttp import web
 from client.models.blocks import StoredAttachment
 from ledger import queries
 from node.api.auth.access import PATIENT_DATA, SUBMITTERS
-from node.api.server.bodies import check_stream, too_slow
+from node.api.server.bodies import body_chunks, check_stream
 from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, CHUNK_S_MAX
 from node.api.server.parameters import identifier
@@ -136,14 +136,9 @@ async def _announced_size(call: Call) -> int:
 
 
 async def _receive(call: Call, writer: AttachmentWriter) -> None:
-    content = call.request.content
     buffered = bytearray()
-    while not content.at_eof():
-        try:
-            async with asyncio.timeout(CHUNK_S_MAX):
-                buffered += await content.readany()
-        except TimeoutError:
-            raise too_slow() from None
+    async for chunk in body_chunks(call.request):
+        buffered += chunk
         if len(buffered) >= ATTACHMENT_CHUNK_BYTES:
             await _write(call, writer, bytes(buffered))
             buffered.clear()

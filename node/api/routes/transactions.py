@@ -18,6 +18,7 @@ from client.models.blocks import (
     TransactionStatus,
 )
 from client.models.patients import ExplainedExemption
+from client.transfers import REPLICATING
 from client.wire import Submission
 from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
@@ -84,6 +85,14 @@ async def submit_transaction(call: Call) -> web.Response:
     timeout_ms: int = call.arguments["timeout_ms"]
     committed = await call.backend.committed(transaction_id, timeout_ms / 1_000)
     receipt = await call.backend.receipt(transaction_id) if committed else None
+    if committed is None and call.backend.is_replicating(transaction_id):
+        raise Problem(
+            504,
+            REPLICATING,
+            "the validators are still copying the attachments; the transaction may still commit",
+            fix="submit the same bytes again to keep waiting",
+            extra={"id": transaction_id.hex()},
+        )
     if committed is None or receipt is None:
         raise Problem(
             504,

@@ -1,6 +1,7 @@
 """Reads request bodies, with limits on size and time. Compressed bodies are not accepted."""
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -10,6 +11,7 @@ from aiohttp import web
 from chain.document import from_document
 from chain.errors import InvalidMessage
 from client.fhir_json import VALUES_MAX, check_values, values_at_most
+from client.transfers import PROGRESS_BYTES
 from client.wire import SUBMISSION, Submission
 from node.api.server.body_memory import HELD
 from node.api.server.calls import JSON, MSGPACK
@@ -124,19 +126,33 @@ async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) 
     if (request.content_length or 0) > bytes_max:
         raise _too_large(bytes_max)
     body, held = bytearray(), request[HELD]
-    try:
-        async with asyncio.timeout(BODY_S_MAX):
-            async for chunk in request.content.iter_any():
-                body += chunk
-                if len(body) > bytes_max:
-                    raise _too_large(bytes_max)
-                held.hold(len(body))
-    except TimeoutError:
-        raise too_slow() from None
+    async for chunk in body_chunks(request):
+        body += chunk
+        if len(body) > bytes_max:
+            raise _too_large(bytes_max)
+        held.hold(len(body))
     raw = bytes(body)
     if is_json:
         held.hold(len(raw) + JSON_VALUE_BYTES * min(values_at_most(raw), VALUES_MAX))
     return raw
+
+
+async def body_chunks(request: web.Request) -> AsyncIterator[bytes]:
+    """Yields the body as it arrives. Raises a 408 `Problem` if `PROGRESS_BYTES` ever take longer
+    than `BODY_S_MAX`, not counting the time that the caller takes."""
+    now_s = asyncio.get_running_loop().time
+    size, waited_s = 0, 0.0
+    while not request.content.at_eof():
+        began_s = now_s()
+        try:
+            async with asyncio.timeout(BODY_S_MAX - waited_s):
+                chunk = await request.content.readany()
+        except TimeoutError:
+            raise too_slow() from None
+        size, waited_s = size + len(chunk), waited_s + now_s() - began_s
+        if size >= PROGRESS_BYTES:
+            size, waited_s = 0, 0.0
+        yield chunk
 
 
 def too_slow() -> Problem:
@@ -144,7 +160,8 @@ def too_slow() -> Problem:
     return Problem(
         408,
         "http.body_too_slow",
-        "the body did not arrive in time",
+        "the upload stalled before the end of the body",
+        fix="check the connection, and send the request again",
         field="body",
         headers={"Connection": "close"},
     )

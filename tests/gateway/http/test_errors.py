@@ -122,10 +122,13 @@ async def test_an_error_keeps_its_code_in_every_interface(
 
 
 async def test_a_write_that_was_not_sent_differs_from_one_that_may_commit(harness: Harness) -> None:
-    for submitted, issue in ((False, "transient"), (True, "timeout")):
+    for submitted, issue, code in (
+        (False, "transient", "network.no_quorum"),
+        (True, "timeout", "transaction.timeout"),
+    ):
         harness.a.solo.failure = NoQuorum(submitted=submitted)
         reply = await harness.a.post("/Patient", patient("Liz"))
-        assert (reply.status, reply.reason) == (503, "network.no_quorum")
+        assert (reply.status, reply.reason) == (503, code)
         assert (reply.issue["code"], reply.headers["Retry-After"]) == (issue, "2")
 
 

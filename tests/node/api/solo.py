@@ -295,6 +295,9 @@ class Solo:
     async def confirm_current(self) -> bool:
         return self.can_commit()
 
+    def is_replicating(self, transaction_id: bytes) -> bool:
+        return False
+
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._pool
 
