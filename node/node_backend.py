@@ -31,7 +31,7 @@ BACKLOG_BLOCKS: Final = 2
 """How many blocks' worth of this member's transactions can be pending before the node delays new
 submissions."""
 SERVING_PAUSE_S: Final = 20.0
-"""The longest pause in a transfer to peers. A peer may need this long to reconnect and ask again."""
+"""The longest pause in a transfer to peers. A peer may need this long to reconnect."""
 BACKLOG_S: Final = 1.0
 """The longest time that a submission is delayed because of a backlog in the mempool."""
 

@@ -125,9 +125,10 @@ async def _repeated(context: RequestContext, record: bytes, described: Resource)
     stream = await context.store.reader.stream(context.caller.requester, record, 1)
     parts = BinaryParts(stream.chunks, context.store.chain)
     await parts.open()
+    is_same_type = parts.media_type == described["contentType"]
     async for chunk in parts.as_bytes():
         stored.update(chunk)
-    if (sent.digest(), described["contentType"]) != (stored.digest(), parts.media_type):
+    if not is_same_type or sent.digest() != stored.digest():
         raise problem(
             422,
             "binary.key_reused",
