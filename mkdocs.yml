@@ -38,7 +38,7 @@ nav:
       - Supply chain tutorial: supply.md
       - python-api.md
   - Guides:
-      - Operators: [operating.md, runbooks.md, hardening.md, membership.md, gateway.md, regions.md]
+      - Operators: [operating.md, runbooks.md, clocks.md, hardening.md, membership.md, gateway.md, regions.md]
       - Administrators: [keys.md, sign-in.md]
       - Integrators:
           - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-bulk.md]

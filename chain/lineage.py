@@ -100,6 +100,13 @@ class Checkpoint(Record, frozen=True):
             raise InvalidMessage("checkpoint.broken_lineage", error.field, cause) from None
         self.check_recoveries()
 
+    def check_signatures(self, genesis: Genesis) -> None:
+        """Like `verify`, but takes a recovery on the word of the half of the validators that signed
+        it. That shows that an honest validator accepted the block's time, not that it is final."""
+        headers = (*(step.header for step in self.lineage), self.header)
+        vouched = frozenset(each.hash for each in headers)
+        _check_lineage(self.header, self.certificate, self.lineage, genesis, vouched)
+
     def check_recoveries(self) -> None:
         """Raises `InvalidMessage` if this checkpoint has a recovery statement that its lineage does
         not confirm. Without this check, a statement from a fork could validate blocks that the

@@ -8,6 +8,7 @@ import datetime as dt
 import functools
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, TypeVar, get_args
 
@@ -17,7 +18,6 @@ from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
-from cli.records.bundle_submission import now_ms
 from cli.records.category import category_label
 from cli.session import Session
 from client.crypto.note import NOTE_BYTES_MAX, open_note
@@ -119,8 +119,22 @@ def note_option(command: Callable[..., R], prompt: str | None = None) -> Callabl
     return wrapped
 
 
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """An end that the user gave as a time, as a number of days, or not at all."""
+
+    until_ms: int | None
+    days: int | None
+
+    async def resolve(self, session: Session) -> int | None:
+        """Returns the end in UTC milliseconds. Days count from block time if that is ahead."""
+        if self.days is None:
+            return self.until_ms
+        return await session.signing_ms() + self.days * DAY_MS
+
+
 def until_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds `--until` and `--days`, two ways to give an expiry. `command` gets it as `until_ms`."""
+    """Adds `--until` and `--days`, two ways to give an expiry. `command` gets it as `expiry`."""
 
     @click.option("--until", type=end_timestamp, help="The last day (2026-12-31, UTC) or end time.")
     @click.option("--days", type=click.IntRange(1, DAYS_MAX), help="Duration in days.")
@@ -128,7 +142,7 @@ def until_options(command: Callable[..., R]) -> Callable[..., R]:
     def wrapped(*, until: int | None, days: int | None, **given: Any) -> R:
         if until is not None and days is not None:
             raise InvalidArgument("--until and --days cannot be used together")
-        return command(until_ms=until if days is None else now_ms() + days * DAY_MS, **given)
+        return command(expiry=Expiry(until, days), **given)
 
     return wrapped
 

@@ -6,10 +6,11 @@ to trust the node.
 """
 
 import asyncio
+import logging
 import re
 import ssl
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from hashlib import sha256
@@ -49,18 +50,19 @@ from client.transport import (
     Transport,
     unusable,
 )
-from client.verifier import NotVerified, verify_history, verify_state
+from client.verifier import NotVerified, verify_history, verify_state, verify_time
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
 from ledger.schema.identity import PARAMETERS, VALIDATOR_SET, OrganizationEntry, PrincipalEntry
 from ledger.supply.queries.evidence import UNANNOUNCED
 
+_LOG: Final = logging.getLogger("medlock.client")
 INLINE_BYTES_MAX: Final = 262_144
 """The maximum total size of inline attachments. Above it, attachments are uploaded first."""
 PAGE_SIZE: Final = 200
 AHEAD_MS_MAX: Final = 7_200_000
-"""How far a node's block time may be ahead of the local clock when it is used to date a new
-transaction. Two hours safely covers the most common clock error, which is one hour."""
+"""How far block time may be ahead of the local clock before a node has to prove it. Two hours
+safely covers the most common clock error, which is one hour."""
 VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
@@ -116,6 +118,9 @@ class Client:
     def __init__(self, transport: Transport, *, inline_bytes_max: int = INLINE_BYTES_MAX) -> None:
         self._transport = transport
         self._inline_bytes_max = inline_bytes_max
+        self._has_warned = False
+        self.load_checkpoint: Callable[[], Checkpoint | None] = lambda: None
+        """Returns the checkpoint, if any, against which `signing_ms` verifies block time."""
 
     async def get(self, endpoint: Endpoint[T], *path: Argument, **query: Argument | None) -> T:
         """Sends a GET request to `endpoint`, one of `client.endpoints`, and returns the decoded
@@ -199,9 +204,8 @@ class Client:
 
         Raises `ApiError` with the ledger's code if the transaction is rejected.
         """
-        built = builder.sign(
-            await self.signing_ms(time.time_ns() // 1_000_000) + VALIDITY_MS + builder.transfer_ms
-        )
+        at_ms = await self.signing_ms(time.time_ns() // 1_000_000, builder.network.genesis_hash)
+        built = builder.sign(at_ms + VALIDITY_MS + builder.transfer_ms)
         outcome = await self.submit(built.raw, built.attachments)
         if (result := outcome.result) is not None and not result.ok:
             cause = "the ledger rejected the transaction"
@@ -337,16 +341,29 @@ class Client:
         """Returns the timestamp of the node's latest block, in UTC milliseconds."""
         return (await self.get(endpoints.TIME)).timestamp_ms
 
-    async def signing_ms(self, now_ms: int) -> int:
+    async def signing_ms(self, now_ms: int, genesis_hash: bytes | None = None) -> int:
         """Returns the time, in UTC milliseconds, from which to calculate a new transaction's
         expiry.
 
         This is the local time `now_ms`, or the latest block's time if that is later, which happens
-        after the members' clocks have run fast (ADR 0034). The result is at most `AHEAD_MS_MAX`
-        after `now_ms`. Otherwise a node could report a false time to obtain a transaction that
-        stays valid longer than its signer thinks, and submit it at will.
+        after the members' clocks have run fast (ADR 0070). A node could report a false time to
+        obtain a transaction that it can submit much later. Beyond `AHEAD_MS_MAX`, it must therefore
+        prove the time for `genesis_hash`, the network that the transaction is signed for, or this
+        method raises `NotVerified`. Without `genesis_hash`, the result stops at that limit.
         """
-        return max(now_ms, min(await self.time_ms(), now_ms + AHEAD_MS_MAX))
+        claimed_ms, limit_ms = await self.time_ms(), now_ms + AHEAD_MS_MAX
+        if claimed_ms <= limit_ms or genesis_hash is None:
+            return max(now_ms, min(claimed_ms, limit_ms))
+        proof = await self.get(endpoints.TIME_PROOF)
+        block_ms = verify_time(proof, genesis_hash, self.load_checkpoint())
+        if block_ms > limit_ms and not self._has_warned:
+            self._has_warned = True
+            _LOG.warning(
+                "Block time is %d hours ahead of this machine's clock. If the clock is right, no "
+                "transaction, consent or emergency expires until then; see docs/clocks.md.",
+                round((block_ms - now_ms) / 3_600_000),
+            )
+        return max(now_ms, block_ms)
 
     async def lot(self, epc: str) -> LotHolders:
         """Returns the members that have goods of the lot or product `epc`, with their quantities.

@@ -129,6 +129,8 @@ SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)
 # The node
 NETWORK: Final = Endpoint("/v1/network", node.NetworkInfo)
 TIME: Final = Endpoint("/v1/time", node.ChainTime)
+TIME_PROOF: Final = Endpoint("/v1/time/proof", node.TimeProof, has_proof=True)
+COSIGNING_TIME: Final = Endpoint("/v1/cosignings/{code}/time", node.TimeProof, has_proof=True)
 READINESS: Final = Endpoint("/v1/readiness", node.ReadinessStatements)
 EVIDENCE: Final = Endpoint("/v1/evidence", node.EvidenceList)
 STATUS: Final = Endpoint("/v1/status", node.NodeStatus)

@@ -15,6 +15,7 @@ from chain.receipt import verify_receipt as verify_decoded
 from chain.state_proof import StateProof, verify_state_proof
 from chain.transaction import BODY, SIGNED, Transaction
 from client.errors import ClientError
+from client.models.node import TimeProof
 from ledger.actions import ACTION, Action
 
 T = TypeVar("T")
@@ -99,6 +100,26 @@ def verify_state(  # noqa: PLR0913 - the parts of a proof are passed by keyword
             )
 
     _checked("state proof", check)
+
+
+def verify_time(proof: TimeProof, genesis_hash: bytes, known: Checkpoint | None = None) -> int:
+    """Returns a block time, in UTC milliseconds, that the network `genesis_hash` has reached.
+
+    Raises `NotVerified` if the proof is invalid, or contradicts or precedes the checkpoint `known`.
+    """
+
+    def check() -> int:
+        tip = proof.checkpoint
+        if proof.genesis.hash != genesis_hash:
+            raise InvalidMessage("checkpoint.other_network", "", "the time is another network's")
+        tip.check_signatures(proof.genesis)
+        if known is not None:
+            known.check_history(tip.header, tip.lineage)
+            if tip.header.height < known.header.height:
+                raise InvalidMessage("checkpoint.later", "", "the proof predates the checkpoint")
+        return tip.header.timestamp_ms
+
+    return _checked("proof of block time", check)
 
 
 def verify_history(history: HistoryProof, header: Header, checkpoint: Checkpoint) -> None:

@@ -145,7 +145,7 @@ async def _has_ended(api: Client, name: CategoryName) -> bool:
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
     rekeyings = await api.value(REKEYINGS.key(), REKEYINGS)
     if rekeyings is not None:
-        at_ms = await api.signing_ms(time.time_ns() // 1_000_000)
+        at_ms = max(time.time_ns() // 1_000_000, await api.time_ms())
         fresh_after_ms = max(fresh_after_ms, rekeyings.fresh_after_ms(at_ms))
     if fresh_after_ms == 0:
         return False

@@ -14,7 +14,7 @@ from node.backend import NotReady
 from node.blocks.active_parameters import ActiveParameters
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
-from node.clock import Clock
+from node.clock import Clock, stands_still
 from node.health.condition import (
     BEHIND_S,
     CUT_OFF,
@@ -76,6 +76,7 @@ class Health:
         clock: Clock,
         metrics: Metrics,
         replica: Callable[[], Replica],
+        trusts_clock: Callable[[], bool],
         vote_record: Callable[[], Condition],
         syncing: Callable[[], bool],
         needs_statement: Callable[[], str | None],
@@ -91,6 +92,7 @@ class Health:
         self._clock = clock
         self._metrics = metrics
         self._replica = replica
+        self._trusts_clock = trusts_clock
         self._vote_record = vote_record
         self._syncing = syncing
         self._needs_statement = needs_statement
@@ -146,6 +148,13 @@ class Health:
         active, peers = self._active(), self._mesh.peers()
         yield from warnings_of(active.software, self._genesis_hash, active.activation, peers)
         replica = self._replica()
+        if stands_still(self._clock.wall_ms(), replica.tip.header, active.parameters):
+            yield NodeWarning(
+                "chain.ahead",
+                "block time is ahead of this node's clock; until the clocks catch up, no consent "
+                "or emergency expires, no waiting period ends, and emergencies have no limits",
+                "check this machine's clock; if it is right, follow docs/clocks.md",
+            )
         lacks_key = replica.me in replica.tip.validators and not replica.can_sign
         if lacks_key and not self._keeps_all and not self.is_behind():
             yield NodeWarning(
@@ -242,6 +251,7 @@ class Health:
             timeout_s=parameters.timeout_base_ms / 1_000,
             stalled_s=self._stalled_s(now_s),
             clock_ms=common_offset(reported_ms, validators.f),
+            clock_jumped=replica.can_sign and not self._trusts_clock(),
             clock_ms_max=parameters.timestamp_drift_ms_max,
             refused=observed.refused(now_s),
             unaccepted=observed.unaccepted(now_s),

@@ -182,11 +182,9 @@ def heal_core(
         machine.clock.drift_ppm = 0
         if machine.slowness > 1:
             simulation.slow(name, 1.0)
-        if (
-            name not in core
-            and machine.process is not None
-            and not simulation.runs_during_healing(name)
-        ):
+        is_needed = name in core or simulation.runs_during_healing(name)
+        # A node that started with a slow clock takes the correction for a jump, and must restart.
+        if machine.process is not None and not (is_needed and machine.process.node.trusts_clock()):
             simulation.crash(name)
         elif machine.process is not None:
             machine.process.power.disarm()

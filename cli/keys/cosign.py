@@ -83,12 +83,16 @@ async def sign_draft(
             why="the node modified the transaction",
             fix="tell the other person, and start again using a different node",
         )
-    if draft.valid_until_ms > time.time_ns() // 1_000_000 + DRAFT_VALIDITY_MS_MAX:
-        raise VerificationFailed(
-            "the transaction to sign expires more than a day from now; nothing was signed",
-            why="a clock is wrong, or the other person wants to use your signature later",
-            fix="check the clocks of both machines, and start again",
-        )
+    earliest_ms = draft.valid_until_ms - DRAFT_VALIDITY_MS_MAX
+    if earliest_ms > time.time_ns() // 1_000_000:
+        block_ms = await remote.block_ms(opened.genesis_hash)
+        if earliest_ms > block_ms:
+            raise VerificationFailed(
+                "the transaction to sign expires more than a day from now; nothing was signed",
+                why="a clock is wrong, or the other person wants to use your signature later",
+                fix="check the clocks of both machines, and start again",
+            )
+        print_progress(f"Block time is ahead, so nothing expires before {format_time(block_ms)}.")
     print_progress(_describe(opened, draft.action))
     if confirm and not click.confirm("Sign this?", err=True):
         await remote.cancel()

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -63,7 +62,7 @@ async def submit_cosigned(
         card = await remote.wait_for(lambda each: each.card)
         _check_fingerprint(card, expected)
         action = action_for(card, (await remote.read()).enrolled)
-        now_ms = await session.api.signing_ms(time.time_ns() // 1_000_000)
+        now_ms = await session.signing_ms()
         draft = Draft(os.urandom(NONCE_BYTES), now_ms + DRAFT_VALIDITY_MS, action)
         await remote.post("draft", draft)
         print_progress("Waiting for the other person's signature.")

@@ -10,6 +10,7 @@ from chain.types import DAY_MS, PrincipalKind
 from cli.arguments import PRINCIPAL_ID, hex_id, require
 from cli.options import (
     PURPOSES,
+    Expiry,
     category_option,
     decrypt_note,
     end_timestamp,
@@ -65,13 +66,14 @@ async def request(
     patient: bytes,
     purposes: tuple[Purpose, ...],
     categories: tuple[str, ...],
-    until_ms: int | None,
+    expiry: Expiry,
     note: str | None,
 ) -> None:
     """Ask a patient for consent, as a clinician or a service.
 
     The request is recorded on the chain.
     """
+    until_ms = await expiry.resolve(session)
     covered, builder = await session.categories(patient, categories), session.builder()
     sealed = await session.note(builder, note, patient)
     requested = builder.request_access(patient, purposes or ("TREAT",), covered, until_ms, sealed)
@@ -127,7 +129,7 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     clinician: bytes | None,
     purposes: tuple[Purpose, ...],
     categories: tuple[str, ...],
-    until_ms: int | None,
+    expiry: Expiry,
     standing: bool,
 ) -> None:
     """Permit or deny an access request.
@@ -135,6 +137,7 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     --permit grants a consent in the same transaction. The consent's purposes, categories and expiry
     default to those of the request.
     """
+    until_ms = await expiry.resolve(session)
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
     patient, builder, granted = owner_of(request), session.builder(), None
     if effect == "permit":

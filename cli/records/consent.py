@@ -8,6 +8,7 @@ from chain.document import to_document
 from cli.arguments import PRINCIPAL_ID, hex_id, require
 from cli.options import (
     PURPOSES,
+    Expiry,
     category_option,
     end_timestamp,
     entry_document,
@@ -67,7 +68,7 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     patient: bytes | None,
     purposes: tuple[Purpose, ...],
     categories: tuple[str, ...],
-    until_ms: int | None,
+    expiry: Expiry,
     from_ms: int | None,
     recorded_from: int | None,
     recorded_until: int,
@@ -81,6 +82,7 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     Requires the patient, or a proxy whose appointment allows this consent. A denial also revokes
     the grantee's earlier permissions within its scope.
     """
+    until_ms = await expiry.resolve(session)
     owner, builder = session.patient(patient), session.builder()
     covered = await session.categories(owner, categories)
     period = None if recorded_from is None else Period(recorded_from, recorded_until)

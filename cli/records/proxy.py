@@ -7,6 +7,7 @@ import click
 from cli.arguments import PRINCIPAL_ID
 from cli.keys.invitations import fingerprint_option, submit_cosigned
 from cli.options import (
+    Expiry,
     category_option,
     entry_document,
     format_categories,
@@ -44,7 +45,7 @@ async def appoint(
     *,
     permissions: tuple[Permission, ...],
     categories: tuple[str, ...],
-    until_ms: int | None,
+    expiry: Expiry,
     guardian: bool,
     expected: str | None,
 ) -> None:
@@ -52,6 +53,7 @@ async def appoint(
 
     Prints a link that the proxy opens on their own device to co-sign the appointment.
     """
+    until_ms = await expiry.resolve(session)
     patient = session.wallet.principal
     covered = await session.categories(patient, categories)
     scope = ProxyScope(permissions, covered, valid_until_ms=until_ms, guardian=guardian)

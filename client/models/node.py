@@ -3,6 +3,8 @@
 from typing import Any, TypedDict
 
 from chain.codec import Record
+from chain.genesis import Genesis
+from chain.lineage import Checkpoint
 from chain.readiness import SignedReadiness
 from chain.types import (
     ChainId,
@@ -19,7 +21,8 @@ from client.models.paging import HexBytes
 
 class NetworkInfo(Record, frozen=True):
     """The network and member that a node belongs to. `clock_ms` is the node's current time, which
-    it uses to validate sign-in JWTs. `development` is true on test networks."""
+    it uses to validate sign-in JWTs. `development` is true on test networks. `block_ms` is the
+    time of the next block, which is later than `clock_ms` while block time stands still."""
 
     chain_id: ChainId
     genesis_hash: Hash
@@ -28,6 +31,7 @@ class NetworkInfo(Record, frozen=True):
     token_endpoint: str
     clock_ms: Milliseconds
     development: bool
+    block_ms: Milliseconds
 
 
 class ChainTime(Record, frozen=True):
@@ -36,6 +40,13 @@ class ChainTime(Record, frozen=True):
 
     height: Height
     timestamp_ms: Milliseconds
+
+
+class TimeProof(Record, frozen=True):
+    """The node's latest block, with all that a client needs to verify it from the genesis hash."""
+
+    genesis: Genesis
+    checkpoint: Checkpoint
 
 
 class ReadinessStatements(Record, frozen=True):

@@ -18,8 +18,10 @@ from chain.document import to_document
 from chain.genesis import GenesisPrincipal
 from chain.transaction import BODY, Transaction, approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
+from client import endpoints
 from client.api import Client, decode
 from client.errors import ApiError
+from client.verifier import verify_time
 from ledger.actions import ACTION
 from ledger.ids import owner_of
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
@@ -34,8 +36,8 @@ STEP_S_MAX: Final = 660.0
 DRAFT_VALIDITY_MS: Final = 900_000
 """How long a draft is valid: a session's ten minutes, and five more to commit the transaction."""
 DRAFT_VALIDITY_MS_MAX: Final = 86_400_000
-"""How far ahead of the co-signer's own clock a draft may expire. Without this limit, the sender
-could keep a co-signature for years before using it."""
+"""How far ahead of the co-signer's clock, or of a proven block time, a draft may expire. Without
+this limit, the sender could keep a co-signature for years before using it."""
 FINGERPRINT_BYTES: Final = 10
 
 Purpose = Literal["patient.activate", "recovery.open", "proxy.appoint"]
@@ -122,10 +124,15 @@ class CosigningApi:
 
     def __init__(self, api: Client, code: bytes) -> None:
         self._api = api
+        self._code = code
         self._path = f"{PATH}/{code.hex()}"
 
     async def read(self) -> Cosigning:
         return decode(Cosigning, await self._api.get_json(self._path))
+
+    async def block_ms(self, genesis_hash: bytes) -> int:
+        """Returns the proven block time of the network `genesis_hash`, or raises `NotVerified`."""
+        return verify_time(await self._api.get(endpoints.COSIGNING_TIME, self._code), genesis_hash)
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
         """Polls the co-signing session until `part(session)` is not None, and returns that

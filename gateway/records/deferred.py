@@ -91,7 +91,7 @@ class DeferredAccesses:
         while True:
             before, known = known, await self._committed_state()
             waiting = await self._pending(known)
-            now_ms = self._chain.next_block_ms()
+            now_ms = self._chain.clock.wall_ms()  # Block time may stand still.
             if len(waiting) < TRANSACTION_ACCESSES_MAX and all(
                 each.repeats
                 and not self._lines.problem

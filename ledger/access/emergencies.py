@@ -64,13 +64,18 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     check_open(request.state, patient, categories, "categories")
     if EMERGENCY.get(request.state, action.emergency) is not None:
         raise Rejected("emergency.exists", "emergency")
-    if overdue_review(request.state, request.author, now_ms) is not None:
+    # A jump in time makes reviews overdue at once, and afterward no emergency expires.
+    is_limited = not request.block.stands_still
+    if is_limited and overdue_review(request.state, request.author, now_ms) is not None:
         raise Rejected("emergency.review_overdue", "emergency")
     _check_none_open(request, patient, now_ms)
+    cases = _unreviewed(request)
+    if is_limited:
+        _check_limits(request, cases)
     entry = EmergencyEntry(
         request.member,
         reviewer_of(request.state, home, request.member),
-        _recent(request, now_ms) + 1,
+        sum(now_ms - each.opened_ms < EMERGENCY_SURGE_MS for each in cases) + 1,
         request.sender,
         now_ms,
         now_ms + rules.emergency_ms,
@@ -115,18 +120,15 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
     return None
 
 
-def _recent(request: Request, now_ms: int) -> int:
-    """Counts the unreviewed emergencies that the sender's organization opened in the last
-    `EMERGENCY_SURGE_MS`. Rejects the action if the organization or the sender is at the limit
-    for unreviewed emergencies."""
-    cases = _unreviewed(request)
+def _check_limits(request: Request, cases: list[EmergencyEntry]) -> None:
+    """Rejects the action if the sender or their organization, whose unreviewed emergencies are
+    `cases`, is at its limit."""
     if sum(each.opened_by == request.sender for each in cases) >= CLINICIAN_EMERGENCIES_MAX:
         raise Rejected("emergency.share_used", "emergency")
     counted = sum(not _was_opener_blocked(request, each) for each in cases)
     # Without the second limit, an administrator could enroll and block clinicians indefinitely.
     if counted >= request.parameters.emergencies_max or len(cases) == EMERGENCIES_MAX:
         raise Rejected("emergency.too_many", "emergency")
-    return sum(now_ms - each.opened_ms < EMERGENCY_SURGE_MS for each in cases)
 
 
 def _unreviewed(request: Request) -> list[EmergencyEntry]:

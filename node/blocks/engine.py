@@ -202,6 +202,9 @@ class EngineHost(Protocol):
     def flush(self) -> None:
         """Syncs the store's high-water mark. Called in a thread."""
 
+    def trusts_clock(self) -> bool:
+        """Returns whether the node's clock may date a new block."""
+
     def has_work(self) -> bool:
         """Returns whether this node has a transaction that it could propose."""
 
@@ -644,7 +647,7 @@ class Engine:
         due = self.replica.proposal_due
         if due is None or self.is_before_checkpoint or self._building == (due.height, due.view):
             return effects
-        if due.empty_allowed or self._host.has_work():
+        if (due.empty_allowed or self._host.has_work()) and self._host.trusts_clock():
             self._building = (due.height, due.view)
             tasks.create_task(self._build(empty_allowed=due.empty_allowed))
         return effects

@@ -23,6 +23,7 @@ Code = Literal[
     "quorum.recovered",
     "chain.behind",
     "transactions.stalled",
+    "clock.jumped",
     "clock.differs",
     "proposal.rejected",
     "proposals.not_accepted",
@@ -42,7 +43,7 @@ CUT_OFF: Final = frozenset[Code](
     )
 )
 """The reasons for not being ready that keep this node's transactions from being committed."""
-SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown", "votes.sealed"}
+SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown", "votes.sealed", "clock.jumped"}
 """The reasons for not being ready that keep the node from voting on the next block."""
 
 BEHIND_S: Final = 2.0
@@ -149,6 +150,7 @@ class Facts:
     timeout_s: float = 1.0
     stalled_s: float | None = None
     clock_ms: int = 0
+    clock_jumped: bool = False
     clock_ms_max: int = 10_000
     refused: Refused | None = None
     unaccepted: Unaccepted | None = None
@@ -253,6 +255,12 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
             ),
             "run medlock why-stalled to see which votes are missing",
             {"seconds": round(facts.stalled_s)},
+        )
+    if facts.clock_jumped:
+        yield Reason(
+            "clock.jumped",
+            "this node is abstaining because its clock has jumped forward by more than an hour",
+            "correct this machine's clock; only if the new time is right, restart the node",
         )
     if abs(facts.clock_ms) > facts.clock_ms_max:
         side = "behind" if facts.clock_ms > 0 else "ahead of"

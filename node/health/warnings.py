@@ -14,6 +14,7 @@ WarningCode = Literal[
     "peer.other_genesis",
     "peer.other_version",
     "chain.other_history",
+    "chain.ahead",
     "validator.equivocated",
     "validator.missing_key",
     "validator.own_content",

@@ -291,7 +291,7 @@ class NodeConfig:
         int,
         Setting(
             "clock_offset_ms",
-            _integer(-86_400_000, 86_400_000),
+            _integer(-86_400_000, 3_650 * 86_400_000),
             "offset added to the system clock",
             True,
         ),

@@ -29,6 +29,8 @@ class MachineClock:
         self.ahead_ms_max = 0
         """The furthest that the wall time has ever been set ahead of the true time."""
         self.drift_ppm = 0
+        self.suspended_ms = 0
+        """How much of `offset_ms` passed while the machine was suspended, and so is no jump."""
 
     def monotonic_s(self) -> float:
         loop = self._loop
@@ -36,6 +38,9 @@ class MachineClock:
 
     def wall_ms(self) -> int:
         return self._drifted_ms() + self.offset_ms
+
+    def boot_ms(self) -> int:
+        return self._drifted_ms() + self.suspended_ms
 
     def cpu_s(self) -> float:
         owner = OWNER.get()

@@ -106,6 +106,9 @@ class WallClock:
     def monotonic_s(self) -> float:
         return self.clock.now_s
 
+    def boot_ms(self) -> int:
+        return self.clock.now_ms
+
     def cpu_s(self) -> float:
         return 0.0
 

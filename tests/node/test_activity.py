@@ -19,6 +19,9 @@ class Clock:
     def monotonic_s(self) -> float:
         return self.now_s
 
+    def boot_ms(self) -> int:
+        return int(self.now_s * 1_000)
+
     def cpu_s(self) -> float:
         return 0.0
 

@@ -66,6 +66,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     ),
     "behind": (replace(HEALTHY, behind_s=BEHIND_S), "chain.behind", "catching up"),
     "stalled": (replace(HEALTHY, stalled_s=20.0), "transactions.stalled", "for 20 s"),
+    "clock jumped": (replace(HEALTHY, clock_jumped=True), "clock.jumped", "jumped forward"),
     "clock behind": (replace(HEALTHY, clock_ms=10_001), "clock.differs", "10 s behind the others'"),
     "clock ahead": (replace(HEALTHY, clock_ms=-3_600_000), "clock.differs", "3600 s ahead of"),
     "rejected a decided block": (

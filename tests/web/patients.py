@@ -111,3 +111,22 @@ def open_file(page: Page, file: Path, passphrase: str) -> None:
     page.get_by_label("Passphrase of the file").fill(passphrase)
     page.get_by_label("keep the key").check()
     page.get_by_role("button", name="Open the file").click()
+
+
+def link_on(screen: Page) -> str:
+    return str(screen.locator(".step code").text_content())
+
+
+def new_phone(devices: Devices, screen: Page) -> Page:
+    """Returns a new device that has opened the link on `screen` and created its key."""
+    phone = devices.new()
+    phone.goto(link_on(screen))
+    press(phone, "Create my key")
+    return phone
+
+
+def compare(screen: Page, phone: Page) -> str:
+    shown = phone.locator(".fingerprint").inner_text()
+    expect(screen.locator(".fingerprint")).to_have_text(shown)
+    press(screen, "Yes, they are the same")
+    return shown

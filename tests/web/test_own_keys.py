@@ -15,7 +15,7 @@ from client.wallets.wallet import Wallet, card, new_wallet
 from tests.support.randomness import random_bytes
 from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices, wait
-from tests.web.patients import Patient, go, press, shows
+from tests.web.patients import Patient, compare, go, link_on, new_phone, press, shows
 from tests.web.staff import approve_change, case
 
 PASSPHRASE = "marmalade otter lantern"
@@ -60,25 +60,6 @@ def photograph(screen: Page, phone: Page) -> None:
 def show_code(desk: Page) -> None:
     desk.get_by_label("I have checked their photo ID").check()
     press(desk, "Show the code")
-
-
-def link_on(screen: Page) -> str:
-    return str(screen.locator(".step code").text_content())
-
-
-def new_phone(devices: Devices, screen: Page) -> Page:
-    """Returns a new device that has opened the link on `screen` and created its key."""
-    phone = devices.new()
-    phone.goto(link_on(screen))
-    press(phone, "Create my key")
-    return phone
-
-
-def compare(screen: Page, phone: Page) -> str:
-    shown = phone.locator(".fingerprint").inner_text()
-    expect(screen.locator(".fingerprint")).to_have_text(shown)
-    press(screen, "Yes, they are the same")
-    return shown
 
 
 def keep(phone: Page, button: str = "I agree", again: str = PASSPHRASE) -> None:

@@ -63,6 +63,8 @@ class _Session:
     lease: KeyLease | None = None
     """The latest action that extends the validity of the session's signing key, which may not be
     committed yet."""
+    checked_s: float | None = None
+    """The monotonic time at which the provider was asked for the latest committed lease."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Serializes token refreshes, because providers end a session if a refresh token is reused."""
 
@@ -125,11 +127,11 @@ class StaffSessions:
             subject, in_thread = session.person.subject, chain.in_thread
             principal = await in_thread(lambda: self._principal(subject, kind))
             # Reuse a recent lease, so that frequent renewals cannot flood the chain.
-            if await self._remaining_ms(principal, session.signing_key) < LEASE_MS // 2:
+            if await self._usable_ms(session, principal) < LEASE_MS // 2:
                 await self._lease(session, principal, kind)
             # If another session leased this key, signing out of this one must revoke it too.
             session.lease = session.lease or KeyLease(principal, kind, session.signing_key, 0)
-            return Lease(principal, await self._remaining_ms(principal, session.signing_key))
+            return Lease(principal, await self._usable_ms(session, principal))
 
     async def end(self, token: bytes) -> None:
         """Ends a staff session, if it exists, and revokes its signing key on the ledger."""
@@ -149,6 +151,7 @@ class StaffSessions:
         await chain.in_thread(lambda: check_delegated(decoded(chain.state), service, kind))
         # Start the lease before contacting the provider, so that a delay cannot extend it.
         until_ms = self._chain.next_block_ms() + LEASE_MS
+        asked_s = chain.clock.monotonic_s()
         try:
             session.person = await self._provider.refresh(session.person)
         except NotAccepted:
@@ -166,6 +169,15 @@ class StaffSessions:
         except Rejected:
             session.lease = before
             raise
+        session.checked_s = asked_s
+
+    async def _usable_ms(self, session: _Session, principal: bytes) -> int:
+        """Returns what is left of a session's lease, also if block time stands still."""
+        remaining_ms = await self._remaining_ms(principal, session.signing_key)
+        if session.checked_s is None:
+            return remaining_ms
+        age_ms = int((self._chain.clock.monotonic_s() - session.checked_s) * 1_000)
+        return max(0, min(remaining_ms, LEASE_MS - age_ms))
 
     async def _remaining_ms(self, principal: bytes, signing_key: bytes) -> int:
         """Returns how many more milliseconds the ledger will accept `signing_key`."""

@@ -173,6 +173,12 @@ class LatestExpiry:
         except (OSError, ValueError):
             self._at_start_s = latest_expiry_s(started_s)
         self._stored_s = self._at_start_s
+        self.rewind(started_s)
+
+    def rewind(self, now_s: float) -> None:
+        """Forgets an expiry that a fast clock recorded, which would deny sign-ins until then."""
+        if was_fast(self._at_start_s, latest_expiry_s(now_s)):
+            self._at_start_s = self._stored_s = latest_expiry_s(now_s)
 
     def admit(self, expires_s: float) -> None:
         """Checks the expiry time of a sign-in assertion that has no time of issue, and stores it
@@ -190,6 +196,12 @@ class LatestExpiry:
                 except OSError:
                     raise Busy("auth.busy", "the node cannot write to its disk", 60) from None
                 self._stored_s = math.ceil(expires_s)
+
+
+def was_fast(recorded_s: float, now_s: float) -> bool:
+    """Returns whether the clock has been set back since it showed `recorded_s`, by more than the
+    life of an assertion. A smaller correction is waited out, which rules out any replay."""
+    return recorded_s > latest_expiry_s(now_s)
 
 
 def latest_expiry_s(now_s: float) -> int:

@@ -61,6 +61,9 @@ async def sign_in(call: Call) -> web.Response:
             "invalid_request",
         )
     assertion = form.get("client_assertion", "")
+    if assertions.was_fast(api.started_s, api.clock()):
+        api.started_s = api.clock()
+        api.expiry.rewind(api.started_s)
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
     # In a thread, because anyone can send these requests in bulk.
     known = await api.backend.in_thread(lambda: _known_principal(api, claims.principal))

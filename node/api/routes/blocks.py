@@ -10,6 +10,7 @@ from aiohttp import web
 from chain.block import Header
 from chain.genesis import Genesis
 from chain.history import HistoryProof
+from chain.lineage import Checkpoint
 from chain.transaction import SIGNED
 from client import endpoints
 from client.models.blocks import (
@@ -19,8 +20,9 @@ from client.models.blocks import (
     RejectionCount,
     StateEntry,
 )
+from client.models.node import TimeProof
 from client.models.paging import Page
-from node.api.auth.access import COMMON_DATA, Scope, scoped
+from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import check_key
 from node.api.routes.attachments import OCTETS
 from node.api.server.calls import Call
@@ -157,6 +159,22 @@ async def get_state_entry(call: Call) -> StateEntry:
         return await call.backend.in_thread(prove)
     value, header = await read_state(call, lambda state: (state.get(key), state.header))
     return StateEntry(key, or_404(value, "key", "path.key"), header, None, None, None)
+
+
+@ROUTES.get(endpoints.TIME_PROOF, ANY_TOKEN)
+async def get_time_proof(call: Call) -> TimeProof:
+    """Proves the time of the latest block, for a client whose own clock is far behind it."""
+    return await call.backend.in_thread(
+        lambda: prove_time(call.backend.store, call.backend.genesis)
+    )
+
+
+def prove_time(store: Store, genesis: Genesis) -> TimeProof:
+    """Returns the proof of the latest block. Blocking. Raises `Problem` before the first block."""
+    header = tip_header(store)
+    certificate = or_404(store.certificate(header.height), "block", "")
+    lineage = store.lineage_steps(header.height)
+    return TimeProof(genesis, Checkpoint(genesis.hash, header, certificate, lineage))
 
 
 def tip_header(store: Store) -> Header:

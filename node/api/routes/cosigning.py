@@ -17,6 +17,8 @@ from chain.document import from_document
 from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
 from chain.keys import check_encryption_key, check_public_key, check_suite, verify
+from client import endpoints
+from client.models.node import TimeProof
 from client.wallets.cosigning import (
     JOIN_PAGE,
     PATH,
@@ -35,6 +37,7 @@ from ledger.schema.consent import APPOINTMENT, ProxyAppoint
 from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PUBLIC, SUBMITTERS, Access
+from node.api.routes.blocks import prove_time
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
 from node.api.server.limits import COSIGNING_LIFE_MS
@@ -42,6 +45,7 @@ from node.api.server.paging import read_state
 from node.api.server.parameters import identifier
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Respond, Router, responds_with
+from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
 CODE_BYTES: Final = 16
@@ -70,7 +74,7 @@ async def open_cosigning(call: Call) -> web.Response:
     invitation = from_document(Invitation, await read_document(call.request))
     caller = call.authenticated
 
-    def check(state: StateReader) -> str:
+    def check(state: StateSnapshot) -> str:
         view, sender = decoded(state), queries.principal(state, caller.principal)
         assert sender is not None, "the authenticated caller is missing from the state"
         if invitation.purpose == "proxy.appoint":
@@ -81,7 +85,7 @@ async def open_cosigning(call: Call) -> web.Response:
         else:
             first = invitation.purpose == "patient.activate"
             check_hospital(view, sender, invitation.patient)
-            recoveries.check_keys(view, invitation.patient, _now_ms(call), first=first)
+            recoveries.check_keys(view, invitation.patient, call.next_block_ms(state), first=first)
         return organization_of(view, sender.organization).name
 
     organization = await read_state(call, check)
@@ -122,6 +126,15 @@ async def get_cosigning(call: Call) -> web.Response:
     return call.reply(found)
 
 
+@ROUTES.get(endpoints.COSIGNING_TIME, PUBLIC, _CODE)
+async def get_cosigning_time(call: Call) -> TimeProof:
+    """Proves the time of the latest block to a co-signer, who cannot sign in yet."""
+    _found(call)
+    return await call.backend.in_thread(
+        lambda: prove_time(call.backend.store, call.backend.genesis)
+    )
+
+
 @_step("card", PUBLIC, GenesisPrincipal)
 async def post_cosigning_card(call: Call) -> web.Response:
     """Adds the co-signer's card, with their public keys, to a co-signing session (step 1 of 3).
@@ -132,10 +145,10 @@ async def post_cosigning_card(call: Call) -> web.Response:
     _found(call)
     card = from_document(GenesisPrincipal, await read_document(call.request))
 
-    def check(state: StateReader) -> bool:
+    def check(state: StateSnapshot) -> bool:
         check_public_key(card.signing_key, "signing_key")
         check_encryption_key(card.encryption_key, "encryption_key")
-        return card.signing_key in queries.sender_keys(state, card.id, _now_ms(call))
+        return card.signing_key in queries.sender_keys(state, card.id, call.next_block_ms(state))
 
     return _take(call, "card", card, enrolled=await read_state(call, check))
 

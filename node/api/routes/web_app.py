@@ -37,6 +37,7 @@ async def get_network(call: Call) -> NetworkInfo:
         api.token_endpoint(call.request),
         int(api.clock() * 1_000),
         api.development,
+        await read_state(call, call.next_block_ms),
     )
 
 

@@ -34,7 +34,7 @@ _UNAVAILABLE: Final = frozenset({503, 504})
 _JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
 """The HTTP statuses of errors that may be caused by this node being behind or having a wrong
 clock."""
-_MISJUDGING: Final = CUT_OFF | {"clock.differs"}
+_MISJUDGING: Final = CUT_OFF | {"clock.differs", "clock.jumped"}
 """The reasons for not being ready that can make a node reject a correct request."""
 
 

@@ -141,6 +141,7 @@ async def test_draft_with_another_key_or_a_distant_expiry_is_not_signed(
     keys = (wallet.signing_key.public, card(wallet if has_own_key else spy).encryption_key)
     action = PatientActivate(wallet.principal + bytes(16), bytes(16), *keys)
     remote = AsyncMock()
+    remote.block_ms.return_value = 2**46
     remote.wait_for.return_value = Draft(bytes(16), valid_until_ms, action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)
     with pytest.raises(OperatorError, match=error):

@@ -195,6 +195,7 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
         )
     right = bundle_submission.now_ms
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: right() - 3_600_000)
+    monkeypatch.setattr("cli.session.now_ms", bundle_submission.now_ms)
     (consent,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
     (proxy,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert (consent["status"], proxy["status"]) == ("active", "active")

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.wallets.wallet import card, new_wallet
+from gateway.signin.oidc.lapses import LapsedLeases
 from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
 from ledger.access import patient_queries
@@ -348,3 +349,25 @@ async def test_administrator_who_squats_on_an_id_cannot_lock_the_user_out(
     builder.enroll(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
     await harness.finish(builder)
     await browser.sign_in()
+
+
+async def test_leases_lapse_while_block_time_stands_still(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    harness.clock.now_s += 86_400
+    delegation = LeaseDelegate(harness.a.staff["service"].principal, ("clinician",))
+    await harness.submit(harness.a.staff["administrator"], delegation)
+    harness.clock.now_s -= 86_400
+    await browser.sign_in()
+    lapsed = LapsedLeases(harness.a.gateway.chain)
+    for _ in range(3):
+        harness.clock.now_s += 200
+        assert await browser.renew() == "ok"
+        await lapsed.revoke()
+    del provider.accounts["ada"]
+    harness.clock.now_s += 200
+    assert await browser.renew() == "oidc.not_accepted"
+    assert await browser.get(harness.b) == 200
+    harness.clock.now_s += 80
+    await lapsed.revoke()
+    assert await browser.get(harness.b) == 401

@@ -56,3 +56,26 @@ def test_fresh_block_is_near_the_clock_or_just_after_a_future_parent(
     block = replace(tip, timestamp_ms=wall_ms + block_ms)
     with nullcontext() if is_taken else pytest.raises(InvalidBlock, match=r"block\.time_off"):
         member.proposals._check_time(tip, block, member.parameters)
+
+
+@pytest.mark.parametrize("is_right", [False, True])
+def test_validators_abstain_after_a_jump_until_a_correction_or_restart(is_right: bool) -> None:
+    with Simulation() as simulation:
+        simulation.start()
+        simulation.advance(1)
+        for name in simulation.names:
+            simulation.shift_clock(name, 24 * HOUR_MS)
+        simulation.submit("a", by_node_clock=True)
+        simulation.advance(5)
+        assert simulation.height("a") == 0
+        for name, machine in simulation.machines.items():
+            assert machine.process is not None
+            assert "clock.jumped" in [each.code for each in machine.process.node.health.reasons()]
+            if is_right:
+                simulation.crash(name)
+                simulation.restart(name)
+            else:
+                simulation.shift_clock(name, 0)
+        simulation.advance(5)
+        fresh = simulation.submit("a", by_node_clock=True)
+        simulation.until(lambda: fresh.state == "acknowledged", within_s=60)

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from chain.block import Block, transaction_root
 from chain.ownership import attachment_hash
-from chain.transaction import SIGNED, SignedTransaction
-from ledger.ids import organization_owner
+from chain.transaction import SIGNED, AttachmentRef, SignedTransaction
+from ledger.ids import new_case_id, organization_owner
+from ledger.schema.care import EmergencyOpen
 from ledger.schema.goods import PartyRegister
 from ledger.schema.identity import PrincipalEnroll
 from node.blocks.authentication import check_body
@@ -87,6 +88,17 @@ def timestamp_equals_parent(one: LoneValidator, faulty: bool) -> Executed:
 def timestamp_beyond_clock_skew(one: LoneValidator, faulty: bool) -> Executed:
     latest_ms = one.now_ms + one.node.parameters.timestamp_drift_ms_max
     return validate(one, one.executed(one.transaction(), time_ms=latest_ms + faulty).block)
+
+
+@rejected_as("block.time_off")
+def emergency_in_a_feigned_standstill(one: LoneValidator, faulty: bool) -> Executed:
+    at_ms = one.node.engine.tip.header.timestamp_ms + (1 if faulty else 2)
+    owner = organization_owner("a")
+    note = AttachmentRef(attachment_hash(b"note", owner), 4)
+    opening = EmergencyOpen(new_case_id(bytes(16), bytes(16), owner), (), note.hash)
+    raw = one.simulation.consortium._signed("a", bytes(16), one.now_ms, (opening,), (note,))
+    one.hold(b"note")
+    return validate(one, one.executed(raw, time_ms=at_ms).block)
 
 
 # Size.

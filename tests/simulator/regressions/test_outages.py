@@ -81,6 +81,7 @@ def has_attachment(simulation: ScriptedSimulation, name: str, digest: bytes) -> 
 
 def pass_hours(simulation: ScriptedSimulation, hours: int) -> None:
     for name in simulation.roles:
+        simulation.machines[name].clock.suspended_ms = hours * HOUR_MS
         simulation.shift_clock(name, hours * HOUR_MS)
     simulation.advance(PERIODIC_TASKS_S)
 

@@ -11,11 +11,11 @@ import {
 } from "../lib/cosigning.js";
 import { keptWallets } from "../lib/device.js";
 import { cardOf } from "../lib/key-replacement.js";
-import { invitingNode } from "../lib/node.js";
+import { invitingNode, request } from "../lib/node.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
-import { approve, encodeBody } from "../lib/transactions.js";
-import { Button, Choice, Failure, Form, Page, href, html } from "../lib/ui.js";
+import { approve, checkReached, encodeBody } from "../lib/transactions.js";
+import { Button, Choice, Failure, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import { owned } from "../lib/ownership.js";
@@ -118,10 +118,16 @@ function Start({ opened, offered, ...props }) {
 function Agree({ session, network, offer: { opened, wallet, card }, first, signed }) {
   // Freeze the action that is shown, so that the node cannot swap it before it is signed.
   const [{ nonce, valid_until_ms, action }] = useState(first);
+  const timely = useLoad(async () => {
+    const path = `/v1/cosignings/${opened.code}/time`;
+    const prove = async () => (await request(path, {}, invitingNode())).json();
+    await checkReached(valid_until_ms - DRAFT_VALIDITY_MS_MAX, network.genesis_hash, prove);
+    return true;
+  });
   if (!fits(opened, card, action))
     return html`<${Stopped} error=${new Problem("cosigning.other_action")} />`;
-  if (!(valid_until_ms <= Date.now() + DRAFT_VALIDITY_MS_MAX))
-    return html`<${Stopped} error=${new Problem("cosigning.valid_too_long")} />`;
+  if (timely.error) return html`<${Stopped} error=${timely.error} />`;
+  if (!timely.data) return html`<${Page} title=${t("account.join.title")} load=${{}} />`;
 
   /** @param {KeptWallet} [kept] A new key is saved before it signs. */
   async function sign(kept) {

@@ -36,7 +36,7 @@ export function captureEvents(session, events) {
     "@context": [CONTEXT],
     type: "EPCISDocument",
     schemaVersion: "2.0",
-    creationDate: new Date(session.nowMs()).toISOString(),
+    creationDate: new Date(session.clockMs()).toISOString(),
     epcisBody: { eventList: events },
   };
   return capture(session, JSON.stringify(document), {

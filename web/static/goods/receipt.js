@@ -34,7 +34,7 @@ const sizeOf = (item) => linesOf(item.contents).reduce((n, it) => n + it.pieces 
  */
 export async function tickOf(session, code, damaged) {
   const verdict = await verdictOn(session, code);
-  const tick = { name: verdict.item, damaged, atMs: session.nowMs(), verdict };
+  const tick = { name: verdict.item, damaged, atMs: session.clockMs(), verdict };
   if (verdict.findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
   if (CLASS.test(tick.name)) {
     const id = encodeURIComponent(verdict.id);

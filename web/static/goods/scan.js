@@ -13,7 +13,7 @@ export default function Scan({ session, query }) {
   // Use a new object for each scan, so that rescanning the same pack sends a new request.
   const [scan, setScan] = useState(query.code ? { code: query.code } : null);
   const load = useLoad(
-    async () => scan && { ...(await verdictOn(session, scan.code)), checkedMs: session.nowMs() },
+    async () => scan && { ...(await verdictOn(session, scan.code)), checkedMs: session.clockMs() },
     [scan],
   );
   useLayoutEffect(() => void (scan && scrollTo(0, 0)), [scan]);

@@ -66,7 +66,7 @@ export function Count(props) {
     if (Number(quantity) < exact(packed + packs)) throw new Problem("count.packed");
     if (!change) return finish(t("goods.stock.count.same"));
     const goods = { name: lot.id, quantity: Math.abs(change), unit: row.unit };
-    const event = objectEvent(session.nowMs(), [goods], change < 0 ? LOSS : SURPLUS);
+    const event = objectEvent(session.clockMs(), [goods], change < 0 ? LOSS : SURPLUS);
     const [problem] = await captureEvents(session, [event]);
     if (problem) throw problem;
     const values = { quantity: quantityText(goods.quantity, row.unit) };

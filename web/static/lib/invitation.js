@@ -7,10 +7,12 @@ import { NODES, ownNode } from "./node.js";
 import { QrCode } from "./qr.js";
 import { signingMs } from "./transactions.js";
 import { Button, Details, Failure, Loaded, href, html, useLoad } from "./ui.js";
-import { t } from "./i18n.js";
+import { loadPart, t } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Card} from "./cosigning.js" */
 /** @import {Session} from "./session.js" */
+
+await loadPart("account");
 
 /**
  * @param {object} props

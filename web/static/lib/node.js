@@ -10,6 +10,7 @@ import { Problem } from "./problems.js";
  * @property {string} name
  * @property {string} token_endpoint
  * @property {number} clock_ms
+ * @property {number} block_ms
  * @property {boolean} development
  */
 
@@ -95,7 +96,8 @@ export async function knownNetwork() {
 export async function nodeCondition() {
   try {
     await request("/readyz");
-    return null;
+    const { block_ms, clock_ms } = JSON.parse(localStorage.getItem("network") ?? "{}");
+    return block_ms > clock_ms + 60_000 ? "chain.ahead" : null;
   } catch (error) {
     const { code, document } = /** @type {Problem} */ (error);
     const codes = [code, ...(document.reasons ?? []).map((/** @type {any} */ each) => each.code)];

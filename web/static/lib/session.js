@@ -28,6 +28,7 @@ export class Session {
   /** @type {Promise<string> | null} */
   #token = null;
   #clockAheadMs = 0;
+  #blockMs = 0;
   /** @type {Member[]} */
   members = [];
   /** Members and former members. @type {Member[]} */
@@ -96,8 +97,13 @@ export class Session {
   }
 
   /** Returns the node's time, because a phone's clock can be wrong. */
-  nowMs() {
+  clockMs() {
     return Date.now() + this.#clockAheadMs;
+  }
+
+  /** Returns the time of the next block. */
+  nowMs() {
+    return Math.max(this.clockMs(), this.#blockMs);
   }
 
   /**
@@ -224,7 +230,8 @@ export class Session {
   }
 
   async #askToken() {
-    const { clock_ms, token_endpoint } = await fetchNetwork();
+    const { clock_ms, block_ms, token_endpoint } = await fetchNetwork();
+    this.#blockMs = block_ms;
     this.#clockAheadMs = clock_ms - Date.now();
     const { principal, signingSeed } = this.wallet;
     const iat = clock_ms / 1000;

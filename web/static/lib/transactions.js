@@ -6,7 +6,7 @@ import { encode, pack } from "./codec.js";
 import { payload, sign, signingKey } from "./crypto.js";
 import { isUnreachable } from "./node.js";
 import { attachmentHash } from "./ownership.js";
-import { Problem } from "./problems.js";
+import { Problem, unreachable } from "./problems.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
 /** @import {Session} from "./session.js" */
@@ -23,7 +23,7 @@ import { Problem } from "./problems.js";
  */
 
 const VALID_MS = 300_000;
-/** The most by which the chain's time is trusted to be ahead of the clock (ADR 0034). */
+/** How far a node's time may be ahead of this device's clock without a proof (ADR 0070). */
 const AHEAD_MS_MAX = 7_200_000;
 
 /**
@@ -32,8 +32,20 @@ const AHEAD_MS_MAX = 7_200_000;
  */
 export async function signingMs(session) {
   const chainMs = (await session.get("/v1/time")).timestamp_ms;
-  const nowMs = session.nowMs();
-  return Math.max(nowMs, Math.min(chainMs, nowMs + AHEAD_MS_MAX));
+  const nowMs = Math.max(session.nowMs(), chainMs);
+  const prove = () => session.get("/v1/time/proof");
+  await checkReached(nowMs - AHEAD_MS_MAX, session.network.genesis_hash, prove);
+  return nowMs;
+}
+
+/**
+ * Throws a `Problem` unless this device's clock or a certified block has reached `timeMs`.
+ * @param {number} timeMs @param {string} genesisHash @param {() => Promise<any>} fetchProof
+ */
+export async function checkReached(timeMs, genesisHash, fetchProof) {
+  if (timeMs <= Date.now()) return;
+  const { verifyTime } = await import("../privacy/verifier.js").catch(unreachable);
+  await verifyTime(await fetchProof(), genesisHash, timeMs);
 }
 
 /**

@@ -89,7 +89,7 @@ async function loadReport(session, member, { period }) {
   }
   const cases = await session.list(`/v1/organizations/${member}/cases?${period}&limit=200`);
   const { height } = await session.get("/v1/time");
-  return { counts, isComplete, cases, height, madeMs: session.nowMs() };
+  return { counts, isComplete, cases, height, madeMs: session.clockMs() };
 }
 
 /** @param {{count: number}[]} counts */

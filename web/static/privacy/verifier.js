@@ -110,6 +110,27 @@ export async function readCheckpoint(file, genesis) {
 }
 
 /**
+ * Throws a `Problem` unless `proof` shows that the block time of the network `genesisHash` has
+ * reached `timeMs`, like `verify_time` in `client/verifier.py`.
+ * @param {any} proof @param {string} genesisHash @param {number} timeMs
+ */
+export async function verifyTime(proof, genesisHash, timeMs) {
+  const schema = await ownSchema("checkpoint-schema");
+  try {
+    const genesis = await readGenesis(new Blob([JSON.stringify(proof.genesis)]));
+    need(genesis.hash === genesisHash, "proof.other_network", "genesis");
+    const checkpoint = { recoveries: [], ...proof.checkpoint };
+    const [, header, certificate, lineage] = toFields(schema, checkpoint, "checkpoint");
+    const headers = [header, ...array(lineage).map(([each]) => each)];
+    const recovered = await Promise.all(headers.map(async (it) => hex(await sha256(encode(it)))));
+    await history(header, certificate, lineage, { ...genesis, recovered });
+    need(timeMs <= readHeader(header).timeMs, "proof.changed", "time");
+  } catch (cause) {
+    throw new Problem("cosigning.valid_too_long", { cause });
+  }
+}
+
+/**
  * Requires each recovery statement to be part of the checkpoint's history, as in
  * `chain/lineage.py`.
  * @param {Statement[]} statements @param {Block[]} blocks

@@ -308,3 +308,10 @@ def test_tokens_are_kept_as_digests_and_bounded(monkeypatch: pytest.MonkeyPatch)
     assert tokens.find(honest, 0.0) is not None
     tokens.issue(b"q", b"q", b"k", frozenset(), TOKEN_LIFE_S)
     assert len(tokens) == 1
+
+
+async def test_sign_in_works_after_a_fast_clock_is_corrected(node: Node) -> None:
+    node.clock.now_s -= 86_400
+    assert (await node.sign_in(signed(node, claims_of(node)))).status == 200
+    node.clock.now_s += 400
+    assert (await node.sign_in(signed(node, claims_of(node, iat=None, jti="b")))).status == 200
