@@ -21,7 +21,7 @@ PINNED_SEEDS = {
     "view 3": 12,
     "re-proposal": 67,
     "empty block": 22,
-    "torn write": 46,
+    "torn write": 23,
     "evidence": 3,
     "catch-up": 6,
     "abstention": 23,
@@ -34,6 +34,7 @@ PINNED_SEEDS = {
     "rotated": 127,
     "change after view 0": 141,
     "change during partition": 88,
+    "quorum recovery": 12,
     "chain ahead": 120,
     "hours later": 101,
 }
