@@ -62,6 +62,16 @@ def await_status(shell: Shell, org: str, text: str) -> None:
     until(lambda: text in shell.run(f"medlock status --dir {org}"), f"{org} to report {text}")
 
 
+def known_heights(shell: Shell) -> set[int | None]:
+    """Returns the heights that the survivors know of themselves and of each other."""
+    return {
+        each["height"]
+        for org in SURVIVORS
+        for each in medlock(shell, f"why-stalled --dir {org}")["validators"]
+        if each["member"] in SURVIVORS
+    }
+
+
 def decide(shell: Shell, subject: str, voters: tuple[str, ...], options: str = "") -> None:
     proposal = medlock(shell, f"consortium {subject} --dir {A}")["proposal"]
     for org in voters:
@@ -104,18 +114,8 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
         shutil.rmtree(shell.folder / org)
     for org in SURVIVORS:
         await_status(shell, org, "only 2 validators")
-    until(
-        lambda: (
-            len(
-                {
-                    shell.run(f"medlock status --dir {it} | grep ^height").split()[1]
-                    for it in SURVIVORS
-                }
-            )
-            == 1
-        ),
-        "the same height",
-    )
+    # A node learns its peer's height from a heartbeat, which can be seconds behind.
+    until(lambda: len(known_heights(shell)) == 1, "the survivors to report the same height")
     play(shell, compare, A, B)
     play(shell, create, A)
     assert "has not signed" in shell.run(f"medlock quorum install statement.json --dir {A} --yes")
