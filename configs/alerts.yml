@@ -40,7 +40,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free."
-          description: Add space now. The node rejects writes below 5% and stops below 1%.
+          description: Add space now. The node rejects new records below 5% and stops below 1%.
 
       - alert: MedlockConsumerLagging
         expr: medlock_consumer_lag_blocks > 1000

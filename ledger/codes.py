@@ -50,11 +50,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check whether the local log was modified, and commit all of its lines in order.",
         ),
         "access.not_deferrable": Explanation(
-            (
-                "Without a quorum, an organization can read only its own records and those "
-                "covered by an emergency. A repeated read must match an access of the five minutes "
-                "before it. Only the gateway can log such reads later."
-            ),
+            "Only an organization's gateway can log a read after it has happened.",
             "Log the access on the chain before reading.",
         ),
         "access.not_disputed": Explanation("This access is not disputed.", "Check the access id."),

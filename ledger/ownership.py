@@ -73,7 +73,10 @@ def _foreign_fields(state: EntryReader, prepared: Prepared) -> Iterator[str]:
                 yield f"actions[{index}].record"
         elif (field := NEW_IDS.get(type(action))) is not None:
             name = getattr(action, field)
-            if not (is_own(name) or _is_cosigned(prepared, name) or _exists(state, action)):
+            # The organization's access ids are for its local log, which cannot choose other ones.
+            is_personal = not entry.gateway and isinstance(action, consent.AccessLog)
+            is_tagged = name == owned(name, sender) if is_personal else is_own(name)
+            if not (is_tagged or _is_cosigned(prepared, name) or _exists(state, action)):
                 yield f"actions[{index}].{field}"
             yield from _foreign_on_card(action, index)
 

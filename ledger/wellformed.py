@@ -38,6 +38,8 @@ from ledger.supply.events.wellformed import check_capture, check_product, check_
 
 Ordered = TypeVar("Ordered", bytes, str)
 
+_CITED_BYTES: Final = (32, 48)
+"""The lengths of an emergency's id and of a consent's."""
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
 """A logged read on one of these grounds must give the id of the consent or emergency behind it."""
 
@@ -143,7 +145,7 @@ def _check_access(action: AccessLog, field: str) -> None:
             "specify either records, or a category and its author",
         )
     _check_owner(action.records, owner_of(action.access), field)
-    if (action.basis in CITING) != (action.cited is not None):
+    if len(action.cited or b"") not in (_CITED_BYTES if action.basis in CITING else (0,)):
         raise InvalidMessage(
             "access.unclear_basis",
             f"{field}.cited",

@@ -176,6 +176,8 @@ async def log(
 
     Auditors can omit --patient to list the reads by their own organization's staff, by default for
     the last seven days. For new keys, merges and separations, see `medlock identity list`.
+
+    A read is flagged if it was logged afterward and the ledger could not confirm its basis.
     """
     organization = session.wallet.organization
     if patient is None and session.wallet.kind == "auditor" and organization is not None:
@@ -243,7 +245,7 @@ async def _print_accesses(session: Session, found: AsyncIterator[ListedAccess], 
         time="logged_ms",
         who="who",
         purpose=lambda each: PURPOSES[each["purpose"]],
-        basis="basis",
+        basis=lambda each: each["basis"] + (" (flagged)" if each["flagged"] else ""),
         what="what",
         disputed=lambda each: each["dispute"] and each["dispute"]["status"],
     )
@@ -271,6 +273,7 @@ async def _document(
         kind=each.reader.kind,
         what=f"{count} record{'s' if count > 1 else ''}" if count else f"all of {categories[0]}",
         deferred=entry.had_no_quorum,
+        flagged=entry.flagged,
         reads=entry.reads,
         dispute=None if each.dispute is None else await _dispute(session, patient, each.dispute),
     )

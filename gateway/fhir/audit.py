@@ -90,6 +90,8 @@ def audit_event(
             found["period"] = {"start": accessed}
             first: Resource = {"reference": f"AuditEvent/{access_id(entry.deferred.repeats)}"}
             extended.append(extension("repeats", valueReference=first))
+    if entry.flagged:
+        extended.append(extension("flagged", valueBoolean=True))
     if dispute is not None:
         extended.append(_dispute(dispute))
     return {**found, "extension": extended} if extended else found

@@ -99,8 +99,8 @@ class KeyGranter:
         with self._chain.snapshot() as state:
             for each in emergencies:
                 opened = patient_queries.emergency(state, each)
-                assert opened is not None, "the emergency that an access cites is missing"
-                if patient_queries.in_surge(opened):
+                # A flagged access can cite an emergency that does not exist.
+                if opened is not None and patient_queries.in_surge(opened):
                     recent[opened.organization] = max(
                         opened.recent, recent.get(opened.organization, 0)
                     )

@@ -72,7 +72,7 @@ def needed_epochs(
     """
     patient = owner_of(access_id)
     current = CATEGORY.get(state, patient, content.category, content.author)
-    if current is None:
+    if current is None or access.flagged:
         return ()
     reader = reader_of(access)
     missing = [

@@ -20,6 +20,7 @@ from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.retry import backoff
 from ledger import queries
+from ledger.access.patient_queries import is_flagged
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureAttest
@@ -74,20 +75,21 @@ class PatientWebhook:
     def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
         with self._chain.snapshot() as state:
             for each in block.actions:
-                if self._is_routine(state, each.action):
+                if self._is_routine(state, each.action, block.timestamp_ms):
                     continue
                 for patient in map(owner_of, subjects_of(each.action, block.timestamp_ms, state)):
                     entry = self._own_principal(state, patient)
                     if entry and entry.kind == "patient":
                         yield patient
 
-    def _is_routine(self, state: StateReader, action: Action) -> bool:
+    def _is_routine(self, state: StateReader, action: Action, timestamp_ms: int) -> bool:
         """Returns whether `action` logs the hospital's read of its own record. That triggers no
         notification, because the notified system makes such a read to find a phone number."""
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"
             and self._own_principal(state, action.actor) is not None
+            and not is_flagged(state, action, timestamp_ms)
         )
 
     def _own_principal(self, state: StateReader, principal: bytes) -> PrincipalEntry | None:

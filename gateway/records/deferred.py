@@ -1,8 +1,8 @@
 """Commits, in order, the record reads that were logged locally: repeated reads, and those that
 were made without a quorum.
 
-Each read is one line of the local log, and none is ever skipped. If the ledger rejects one, the
-error is logged and shown by `medlock status`, and all later lines wait.
+Each read is one line of the local log, and none is ever skipped. The ledger accepts any read from
+a gateway that may sign (ADR 0068). Until then, the lines wait and `medlock status` shows the error.
 """
 
 import asyncio

@@ -693,6 +693,7 @@ def _plan_under(permissions: Permissions, requester: Requester, line: Listed) ->
     entry = ACCESS.get(permissions.state, line.access)
     is_covered = (
         entry is not None
+        and not entry.flagged
         and (entry.actor, entry.purpose) == (requester.principal, requester.purpose)
         and owner_of(line.access) == owner_of(line.record)
         and AccessedContent(plan.category, plan.author) in entry.contents

@@ -127,10 +127,11 @@ class ReaderIntroducer:
 
     def _pending(self, state: DecodedState, block: FollowedBlock) -> Iterator[_Introduction]:
         seen: set[tuple[bytes, bytes]] = set()
-        for access, actor in _accesses(state, block):
+        for access in _accesses(state, block):
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
             assert entry is not None, "a committed access is missing from the state"
+            actor = entry.actor
             if entry.organization != self._chain.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))
@@ -174,12 +175,12 @@ class ReaderIntroducer:
         return True
 
 
-def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access ID, reader ID) for each read whose reader's name may have to be sealed to the
+def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[bytes]:
+    """Yields the access ID of each read whose reader's name may have to be sealed to the
     patient: the reads logged in `block`, and all reads of patients who got new keys in it."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
-            yield access_id(each.action.access, block.timestamp_ms), each.action.actor
+            yield access_id(each.action.access, block.timestamp_ms)
     for patient in principals_with_new_keys(state, block):
-        for key, raw in state.scan(ACCESS.prefix + patient):
-            yield key.removeprefix(ACCESS.prefix), ACCESS.decode(raw).actor
+        for key, _ in state.scan(ACCESS.prefix + patient):
+            yield key.removeprefix(ACCESS.prefix)

@@ -9,28 +9,24 @@ from chain.errors import Rejected
 from ledger.access import local_log
 from ledger.access.cases import list_case
 from ledger.access.decision import (
-    EMERGENCY_PURPOSE,
     Actor,
     Target,
     applicable_consents,
     author_right,
     blocking_reason,
     deciding,
-    emergency_covers,
-    is_app,
     is_proxy,
     open_emergency,
     permits,
+    reader_blocking_reason,
     target_of,
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
-from ledger.identity.persons import links_of
 from ledger.identity.proxies import check_end, check_registered, require_patient
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
-from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import (
     ACCESS,
     ACCESS_REQUEST,
@@ -165,21 +161,28 @@ class Claim(Protocol):
 
 
 def log(request: Request, action: AccessLog) -> None:
-    """Logs a read that is about to happen, or one from a node's local log. Rejects it unless the
-    grounds that the reader claims (the `basis`, such as a consent) permit it."""
-    patient = owner_of(action.access)
+    """Logs a read that is about to happen, if the grounds that the reader claims (the `basis`, such
+    as a consent) permit it. A read from a node's local log has already happened, so it is flagged
+    instead of rejected (ADR 0068)."""
+    state, patient, now_ms = request.state, owner_of(action.access), request.block.timestamp_ms
     actor = _actor(request, action)
-    check_registered(request.state, patient, "access")
-    now_ms = request.block.timestamp_ms
-    targets = _targets(request, action, patient)
-    if action.deferred is not None:
-        _check_deferred(request, actor, targets, action, action.deferred)
-        _follow_local_log(request, action, action.deferred)
-    else:
+    found = _targets(state, action, patient)
+    targets = [each for each in found if each is not None]
+    flagged = False
+    if action.deferred is None:
+        check_registered(state, patient, "access")
+        if None in found:
+            raise Rejected("record.unknown", f"records[{found.index(None)}]")
         for target in targets:
             _check_reader(request, actor, target)
-            if not basis_permits(request.state, actor, target, action, now_ms):
+            if not basis_permits(state, actor, target, action, now_ms):
                 raise Rejected("access.basis_not_active", "basis")
+    else:
+        _follow_local_log(request, action, action.deferred)
+        flagged = None in found or not _was_permitted(request, actor, targets, action)
+        if flagged and reader_blocking_reason(state, actor) == "reader.unknown":
+            # A gateway must not be able to blame a read on someone outside its organization.
+            actor = Actor(request.sender, actor.organization)
     key = ACCESS.key(access_id(action.access, now_ms))
     if request.state.read(key, ACCESS) is not None:
         raise Rejected("access.exists", "access")
@@ -195,6 +198,7 @@ def log(request: Request, action: AccessLog) -> None:
         action.basis,
         action.cited,
         action.deferred,
+        flagged,
     )
     request.state.write(key, ACCESS, entry)
     if actor.organization is not None:
@@ -230,16 +234,11 @@ def _actor(request: Request, action: AccessLog) -> Actor:
     return Actor(action.actor, request.organization)
 
 
-def _targets(request: Request, action: AccessLog, patient: bytes) -> list[Target]:
+def _targets(state: EntryReader, action: AccessLog, patient: bytes) -> list[Target | None]:
+    """Returns what `action` reads, with None for each unknown record."""
     if action.category is not None and action.author is not None:
         return [Target(patient, action.category, action.author, None, None)]
-    targets = []
-    for index, record in enumerate(action.records):
-        target = target_of(request.state, record)
-        if target is None:
-            raise Rejected("record.unknown", f"records[{index}]")
-        targets.append(target)
-    return targets
+    return [target_of(state, record) for record in action.records]
 
 
 def _check_reader(request: Request, actor: Actor, target: Target) -> None:
@@ -284,24 +283,14 @@ def basis_permits(  # noqa: PLR0911 - one visible match
             return found is not None and found == claim.cited
 
 
-def _check_deferred(
-    request: Request,
-    actor: Actor,
-    targets: Sequence[Target],
-    action: AccessLog,
-    deferred: Deferred,
-) -> None:
-    """Checks that a read from a node's local log was permitted at its time, given in `deferred`.
-
-    A later expiry, revocation or erasure is ignored. The read has already happened, and rejecting
-    it would also keep all later lines of the node's local log off the chain.
-    """
-    if not request.principal.gateway:
-        # Any other sender could forge the log's next line, and keep the true one off the chain.
-        raise Rejected("access.not_deferrable", "deferred")
-    if deferred.repeats is not None:
-        first, at_ms = deferred.repeats, deferred.accessed_ms
-        contents = repeatable(request.state, first, actor, action, at_ms)
+def _was_permitted(
+    request: Request, actor: Actor, targets: Sequence[Target], action: AccessLog
+) -> bool:
+    """Returns True if the state confirms the grounds of a read from a node's local log."""
+    state, deferred = request.state, action.deferred
+    assert deferred is not None, "a line of a local log must be a deferred access"
+    if (first := deferred.repeats) is not None:
+        contents = repeatable(state, first, actor, action, deferred.accessed_ms)
         for target in targets:
             # A record that has changed since the first access may be in another category now.
             is_changed = (target.recorded_ms or 0) >= logged_ms(first)
@@ -309,24 +298,13 @@ def _check_deferred(
                 each.author == target.author and (is_changed or each.category == target.category)
                 for each in contents
             ):
-                raise Rejected("access.not_deferrable", "deferred.repeats")
-        return
-    if action.basis not in DEFERRABLE or is_app(request.state, actor.principal):
-        raise Rejected("access.not_deferrable", "deferred")
+                return False
+        return True
+    patient = PRINCIPAL.get(state, owner_of(action.access))
+    if patient is None or patient.kind != "patient" or action.basis not in DEFERRABLE:
+        return False
     at_ms = min(deferred.accessed_ms, request.block.timestamp_ms)
-    for target in targets:
-        if blocking_reason(request.state, actor, target) not in {
-            None,
-            "reader.suspended",
-            "scope.erased",
-        }:
-            raise Rejected("access.not_reader", "actor")
-        if action.basis == "author":
-            permitted = request.author == target.author
-        else:
-            permitted = _was_open(request.state, actor, target, action, at_ms)
-        if not permitted:
-            raise Rejected("access.basis_not_active", "basis")
+    return all(basis_permits(state, actor, each, action, at_ms) for each in targets)
 
 
 def repeatable(
@@ -350,24 +328,11 @@ def repeatable(
     return entry.contents
 
 
-def _was_open(
-    state: EntryReader, actor: Actor, target: Target, action: AccessLog, at_ms: int
-) -> bool:
-    """Returns True if the emergency cited in `action` let `actor` read `target` at `at_ms`."""
-    assert action.cited is not None, "an emergency access must cite its emergency"
-    entry = EMERGENCY.get(state, action.cited)
-    return (
-        entry is not None
-        # The ids may have been merged at the time, and separated since.
-        and (owner_of(action.cited) == target.patient or bool(links_of(state, target.patient)))
-        and entry.organization == actor.organization
-        and action.purpose == EMERGENCY_PURPOSE
-        and emergency_covers(action.cited, entry, target, at_ms)
-    )
-
-
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Checks that a read from a node's local log continues that log's hash chain."""
+    """Checks that a read from a local log comes from the gateway and continues its hash chain."""
+    if not request.principal.gateway:
+        # Any other sender could forge the log's next line, and keep the true one off the chain.
+        raise Rejected("access.not_deferrable", "deferred")
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:

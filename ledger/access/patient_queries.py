@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ledger.access.decision import Actor, Decision, Target, decide, target_of
 from ledger.access.local_log import EMPTY
-from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, TIME_BYTES, access_id, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
 from ledger.schema.care import (
     ATTESTATION,
@@ -37,6 +37,7 @@ from ledger.schema.consent import (
     READER,
     AccessedContent,
     AccessEntry,
+    AccessLog,
     AppointmentEntry,
     ConsentEntry,
     DisputeEntry,
@@ -89,6 +90,12 @@ def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
     return ACCESS.get(decoded(state), access)
+
+
+def is_flagged(state: StateReader, action: AccessLog, timestamp_ms: int) -> bool:
+    """Returns True if the block with this timestamp committed `action` as a flagged access."""
+    entry = access(state, access_id(action.access, timestamp_ms)) if action.deferred else None
+    return entry is not None and entry.flagged
 
 
 def accesses_of(

@@ -92,7 +92,7 @@ def authorize_grant(request: Request, action: KeyGrant, author: bytes) -> tuple[
     current = CATEGORY.get(request.state, patient, action.category, author)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
-    if not _basis_still_permits(request, action, author, access):
+    if access.flagged or not _basis_still_permits(request, action, author, access):
         raise Rejected("access.basis_not_active", "access")
     reader = access.actor
     if access.organization is not None:

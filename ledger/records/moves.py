@@ -113,6 +113,7 @@ def _check_logged(request: Request, action: RecordMove, change: IdentityChangeEn
     assert target is not None, "an existing record must have a category"
     if (
         access is None
+        or access.flagged
         or (owner_of(action.access), access.actor) != (target.patient, change.proposer.principal)
         or AccessedContent(target.category, target.author) not in access.contents
         or (access.records and action.record not in access.records)

@@ -312,6 +312,9 @@ class AccessEntry(Record, frozen=True):
     `contents` lists the (category, author) pairs that were read. `records` lists the individual
     records, or is empty if a whole category was read. `actor` is the reader, and `signer` is the
     reader or their gateway. The time of the access is part of its id.
+
+    `flagged` marks a read from a local log whose grounds the ledger could not confirm. Such an
+    entry permits nothing, and its patient, `records` and `cited` id need not exist.
     """
 
     actor: PrincipalId
@@ -323,6 +326,7 @@ class AccessEntry(Record, frozen=True):
     basis: BasisKind
     cited: Cited | None
     deferred: Deferred | None
+    flagged: bool = False
 
     @property
     def reads(self) -> int:

@@ -1,7 +1,7 @@
 """Monitors free disk space and degrades the node in stages as it runs out.
 
 All members store the same data on similar disks, which tend to fill up in the same week. So a node
-first warns, then accepts only governance, erasure and record access, and finally shuts down
+first warns, then rejects new records and supply events, and finally shuts down
 cleanly. It sets space aside in a reserve file, which the operator can delete to restart the node.
 """
 
@@ -13,24 +13,15 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, get_args
+from typing import Final
 
 from chain.errors import InvalidMessage
+from chain.genesis import PARAMETER_RANGES
 from chain.transaction import BODY, SIGNED
 from ledger.actions import kind_of
-from ledger.schema.care import (
-    EmergencyClose,
-    EmergencyOpen,
-    ErasureApprove,
-    ErasureAttest,
-    ErasureRequest,
-    HoldLift,
-    HoldPlace,
-)
-from ledger.schema.consent import AccessLog
-from ledger.schema.consortium import ConsortiumAction
-from ledger.schema.record import KeyGrant
-from ledger.schema.succession import SuccessionAction
+from ledger.schema.goods import SupplyCapture
+from ledger.schema.person import RecordMove
+from ledger.schema.record import RecordPut
 from node.backend import Busy
 from node.health.warnings import NodeWarning
 from node.member import MemberNode
@@ -50,12 +41,8 @@ RETRY_S: Final = 60
 _HOUR_S: Final = 3_600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_HOURS: Final = 7 * 24
-_ERASURES: Final = (ErasureRequest, ErasureApprove, ErasureAttest, HoldPlace, HoldLift)
-_READING: Final = (AccessLog, KeyGrant, EmergencyOpen, EmergencyClose)
-ESSENTIAL_ACTIONS: Final = frozenset(
-    (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
-)
-"""The actions still accepted on a nearly full disk: governance, erasure and record access."""
+SMALL_UPLOAD_BYTES: Final = PARAMETER_RANGES["attachment_bytes_max"].lowest
+"""The largest upload that a nearly full disk accepts. Sealed keys and notes fit in it."""
 
 
 class Growth:
@@ -143,12 +130,14 @@ class DiskSpace:
         if self.level == "scarce":
             yield NodeWarning("disk.scarce", "the disk is filling up", fix)
         elif self.level != "enough":
-            cause = "the disk is nearly full, so the node rejects writes from clients"
+            cause = "the disk is nearly full, so the node rejects new records and supply events"
             yield NodeWarning("disk.low", cause, fix)
 
-    def check_writable(self) -> None:
-        """Raises `Busy` if there is too little space for client writes."""
-        if self.level in {"low", "full"}:
+    def check_writable(self, upload_bytes: int | None) -> None:
+        """Raises `Busy` if there is too little space for new records or, if `upload_bytes` is
+        given, for an attachment of that size whose transaction is not known yet."""
+        is_small = upload_bytes is not None and upload_bytes <= SMALL_UPLOAD_BYTES
+        if self.level in {"low", "full"} and not is_small:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
     def _level_for(self, total: int, free: int, days_left: int | None) -> DiskLevel:
@@ -164,8 +153,8 @@ class DiskSpace:
 
 
 class DiskAwareBackend(NodeBackend):
-    """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
-    governance, erasure and access to records."""
+    """A wrapper around a node that, while the disk is nearly full, rejects new records and supply
+    events. It still serves reads, so it must accept everything that takes access away."""
 
     def __init__(self, node: MemberNode, config: NodeConfig, space: DiskSpace) -> None:
         super().__init__(node, config)
@@ -175,25 +164,29 @@ class DiskAwareBackend(NodeBackend):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """Submits transactions. If the disk is nearly full, returns `Busy` for each one that is not
-        for governance, erasure or access to records."""
+        """Submits transactions. If the disk is nearly full, returns `Busy` for each one that adds
+        records or supply events."""
         try:
-            self._space.check_writable()
+            self._space.check_writable(None)
         except Busy as busy:
-            taken = [each for each in submissions if is_essential(each[0])]
+            taken = [each for each in submissions if not adds_content(each[0])]
             outcomes = iter(await super().submit_many(taken) if taken else ())
-            return [next(outcomes) if is_essential(raw) else busy for raw, _ in submissions]
+            return [busy if adds_content(raw) else next(outcomes) for raw, _ in submissions]
         return await super().submit_many(submissions)
 
 
-def is_essential(raw: bytes) -> bool:
-    """Returns whether a transaction has only `ESSENTIAL_ACTIONS`, which are accepted on a nearly
-    full disk. Also true if it is malformed, so that admission reports the real error."""
+def adds_content(raw: bytes) -> bool:
+    """Returns whether a transaction adds records or supply events. Returns False if it is
+    malformed, so that admission reports the real error.
+
+    A record's new version does not count, because it can restrict the record. Neither does the copy
+    that moves a record away from the wrong patient.
+    """
     try:
         kinds = {kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions}
     except InvalidMessage:
-        return True
-    return kinds <= ESSENTIAL_ACTIONS
+        return False
+    return SupplyCapture in kinds or (RecordPut in kinds and RecordMove not in kinds)
 
 
 def disk_capacity(path: Path, quota_bytes: int) -> tuple[int, int]:

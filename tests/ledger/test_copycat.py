@@ -29,6 +29,7 @@ from ledger.schema.identity import (
     PrincipalEntry,
 )
 from ledger.state import decoded
+from tests.ledger.consent_harness import access
 from tests.ledger.edge_cases.harness import KINDS, ROLES, EdgeCaseHarness, Step
 from tests.ledger.edge_cases.owners import Owners
 from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
@@ -225,6 +226,7 @@ def test_exceptions_give_no_way_to_take_an_id() -> None:
     staff = tuple(replace(each, id=pending) for each in card_of("clinic").principals[:1])
     for action in (
         PrincipalEnroll(pending, "device", public, ENCRYPTION),
+        replace(access("1", basis="author"), access=member_owned(bytes(32), "wholesaler")),
         PrincipalEnroll(device, "device", public, ENCRYPTION),
         PatientRegister(owned(bytes(16), public), bytes(16), owned(bytes(32), person(thief))),
         ProposalOpen(

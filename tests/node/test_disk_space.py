@@ -1,4 +1,4 @@
-"""The warning that a node's disk is filling up."""
+"""What a node reports and rejects while its disk fills up."""
 
 import shutil
 from pathlib import Path
@@ -6,10 +6,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from chain.codec import pack
+from chain.transaction import Transaction
+from ledger.rules import RULES
+from node.backend import Busy
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
-from node.process.disk_space import DiskSpace
+from node.process.disk_space import SMALL_UPLOAD_BYTES, DiskSpace, adds_content
 from p2p.wire import DiskReport
+from tests.ledger.harness import encoded
 
 PERCENT_BYTES = 24 << 20
 
@@ -64,3 +69,21 @@ def test_deleting_other_files_does_not_hide_the_growth(disk: Disk) -> None:
     disk.after(24, 5)
     disk.usage.free += 40 * PERCENT_BYTES
     assert disk.after(48, 5) == DiskReport("scarce", 75, 14)
+
+
+def test_nearly_full_disk_rejects_only_new_records_and_supply_events() -> None:
+    def is_rejected(*tags: object) -> bool:
+        actions = tuple(b"\1" + pack([tag]) for tag in tags)
+        return adds_content(encoded(Transaction(bytes(16), bytes(16), 1, actions, ())))
+
+    tags = {kind.__struct_config__.tag for kind in RULES}
+    assert set(filter(is_rejected, tags)) == {"record.put", "supply.capture"}
+    assert {each for each in tags if not is_rejected("record.put", each)} == {"record.move"}
+
+
+def test_nearly_full_disk_accepts_only_small_uploads(disk: Disk) -> None:
+    disk.after(24, 47)
+    disk.space.check_writable(SMALL_UPLOAD_BYTES)
+    for size in (SMALL_UPLOAD_BYTES + 1, None):
+        with pytest.raises(Busy, match=r"storage\.low"):
+            disk.space.check_writable(size)

@@ -93,7 +93,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
             "http.content-encoding",
         )
     context.request[HELD].hold(STREAM_BYTES)
-    context.call.api.check_writable()
+    context.call.api.check_writable(None)
     header = context.request.headers.get(SECURITY_CONTEXT, "")
     local = relative(header, context.caller.base)
     if local is None:

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeAlias, get_args
 from chain.block import Result
 from chain.codec import Record
 from chain.transaction import BODY, SIGNED, Transaction
-from ledger.access.patient_queries import emergency, in_surge
+from ledger.access.patient_queries import emergency, in_surge, is_flagged
 from ledger.actions import Action, decode_action, kind_of
 from ledger.ids import access_id, owner_of
 from ledger.queries import principal
@@ -204,7 +204,12 @@ def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[
     """Returns one ID for each patient alert about `action`. The ID is that of the affected ledger
     entry, such as a consent or an access, or of the patient in an identity change. It always begins
     with the pseudonym of the patient to alert."""
-    if isinstance(action, AccessLog) and action.deferred and action.deferred.repeats:
+    if (
+        isinstance(action, AccessLog)
+        and action.deferred
+        and action.deferred.repeats
+        and not is_flagged(state, action, timestamp_ms)
+    ):
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):
         return (_subject_of(action, timestamp_ms),)

@@ -50,10 +50,10 @@ _HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment, with its s
 async def put_attachment(call: Call) -> web.Response:
     """Uploads an attachment, which expires unless a transaction that uses it is committed."""
     check_stream(call.request, (OCTETS,))
-    call.api.check_writable()
     digest: bytes = call.arguments["hash"]
     store = call.backend.attachments
     size = await _announced_size(call)
+    call.api.check_writable(size)
     try:
         known = await call.backend.in_thread(lambda: store.has(digest))
         owner = account_of(call.authenticated.member, call.authenticated.principal)

@@ -148,8 +148,8 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
-    check_writable: Callable[[], None] = lambda: None
-    """Raises `Busy` while the node has no disk space for uploads."""
+    check_writable: Callable[[int | None], None] = lambda _: None
+    """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""
     registered: RegisteredKeys | None = None
     """The staff keys that the operator has registered in addition to those on the ledger."""
     apps: AppConnections | None = None

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from client.builder import AccessClaim
+from chain.keys import SigningKey
 from gateway.core.chain import NoQuorum
 from gateway.records import deferred as module
 from gateway.records.deferred import DeferredAccesses, LineRejectedError
@@ -134,26 +134,18 @@ async def test_tampering_is_reported_and_no_line_is_skipped(
     assert len(errors) == 1, "an unchanged problem is logged once"
 
 
-async def test_rejected_line_blocks_later_lines(
+async def test_lines_wait_while_the_gateway_may_not_sign(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The rejected line is an access that was never permitted."""
     (record,) = await harness.register(TEXT)
-    await read_without_quorum(harness, record)
-    builder = harness.a.chain.builder()
-    other_clinician = harness.hospitals.staff["hospital-b"]["clinician"].principal
-    claim = AccessClaim(
-        harness.anna.principal, other_clinician, "TREAT", "author", None, (record,), None, None
-    )
-    builder.log_access(claim)
-    (action,) = builder._actions
-    assert isinstance(action, AccessLog)
-    harness.a.local_log.append([action], harness.clock.now_ms)
-    await read_without_quorum(harness, record)
+    await read_without_quorum(harness, record, times=2)
+    staff = harness.hospitals.staff["hospital-a"]
+    builder = harness.builder(staff["administrator"])
+    builder.rotate_keys(staff["service"].principal, SigningKey(b"n" * 32), None, 0)
+    assert (await harness.finish(builder)).ok
     deferred = committer(harness)
     with pytest.raises(LineRejectedError):
         await deferred.commit_all()
-    assert known(harness) == 1, "the earlier line is committed"
     async with running(deferred):
         await async_until(lambda: deferred.document()["problem"] is not None)
     assert "rejected a line" in deferred.document()["problem"]

@@ -9,10 +9,12 @@ import pytest
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
 from ledger.access.accesses import REPEAT_MS
+from ledger.access.care_relationships import may_know_of
 from ledger.access.local_log import EMPTY, next_head
 from ledger.ids import emergency_summary, logged_ms
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessDispute, AccessLog, AccessResolve, ReaderIntroduce
+from ledger.schema.custodians import CustodiansName
 from ledger.schema.fields import Deferred
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import RecordAmend
@@ -31,9 +33,11 @@ from tests.ledger.consent_harness import (
     everything,
     grant,
     key_grant,
+    key_split,
     logged,
     revoke,
     rotation,
+    share_grant,
 )
 from tests.ledger.harness import (
     ENCRYPTION,
@@ -347,6 +351,16 @@ def deferred(claim: AccessLog, previous: bytes, accessed_ms: int = 1) -> AccessL
     return msgspec.structs.replace(claim, deferred=line)
 
 
+def is_flagged(harness: Harness, sender: str, line: AccessLog) -> bool:
+    """Commits `line` as the next one of the sender's local log, and returns its flag."""
+    assert line.deferred is not None
+    known = queries.local_log(harness.state, sender.replace("gateway", "hospital"))
+    moved = msgspec.structs.replace(line.deferred, previous=known.head)
+    moved = msgspec.structs.replace(moved, head=next_head(line, moved))
+    assert harness.submit(sender, msgspec.structs.replace(line, deferred=moved)) == OK
+    return queries.is_flagged(harness.state, line, harness.timestamp_ms)
+
+
 def own(name: str) -> AccessLog:
     return access(name, RECORD, actor="doctor-a", basis="author")
 
@@ -399,9 +413,7 @@ def test_reader_cannot_take_the_next_line_of_the_local_log(harness: Harness) -> 
 
 def test_consent_based_access_cannot_be_deferred(harness: Harness) -> None:
     claim = deferred(access("1", RECORD, cited=FOR_B), EMPTY.head)
-    assert harness.submit("gateway-b", claim) == Result(
-        "access.not_deferrable", "actions[0].deferred"
-    )
+    assert is_flagged(harness, "gateway-b", claim)
     patients = deferred(access("2", RECORD, actor="anna", basis="patient"), EMPTY.head)
     assert harness.submit("anna", patients).code == "access.not_deferrable"
 
@@ -421,7 +433,7 @@ def test_an_app_reads_only_under_a_consent_that_names_it(harness: Harness) -> No
     ):
         assert harness.submit("gateway-a", claim).code == "access.basis_not_active"
         line = deferred(claim, EMPTY.head, harness.next_block.timestamp_ms)
-        assert harness.submit("gateway-a", line).code == "access.not_deferrable"
+        assert is_flagged(harness, "gateway-a", line)
     assert harness.submit("anna", grant(own_consent, purposes=("PATRQT",))) == OK
     assert decision(harness, "diary", RECORD, "PATRQT").basis == "consent"
     assert not decision(harness, "diary", RECORD, "TREAT").permit
@@ -454,15 +466,16 @@ def test_repeated_read_must_match_its_first_access(harness: Harness) -> None:
         repeated(category=bytes(16)),
         repeated(patient="ben", cited=consent_of("ben", "hospital-b")),
     ):
-        assert harness.submit("gateway-b", wrong).code == "access.not_deferrable"
-    for sender in ("doctor-b", "gateway-a"):
-        assert harness.submit(sender, repeated(RECORD)).code == "access.not_deferrable"
-    assert harness.submit("gateway-b", repeated(RECORD, after_ms=REPEAT_MS - 1)) == OK
-    assert queries.local_log(harness.state, "hospital-b").entries == 3
+        assert is_flagged(harness, "gateway-b", wrong)
+    assert harness.submit("doctor-b", repeated(RECORD)).code == "access.not_deferrable"
+    assert is_flagged(harness, "gateway-a", repeated(RECORD))
+    before = queries.local_log(harness.state, "hospital-b").entries
+    assert not is_flagged(harness, "gateway-b", repeated(RECORD, after_ms=REPEAT_MS - 1))
+    assert queries.local_log(harness.state, "hospital-b").entries == before + 3
     # A repeated read does not start another five minutes.
-    second = logs(harness)[1]
+    second = logs(harness)[-1]
     further = repeated(RECORD, of=second, after_ms=logged_ms(second) - logged_ms(first))
-    assert harness.submit("gateway-b", further).code == "access.not_deferrable"
+    assert is_flagged(harness, "gateway-b", further)
 
 
 def glass(name: str, accessed_ms: int, previous: bytes = EMPTY.head, **changed: Any) -> AccessLog:
@@ -489,10 +502,10 @@ def opened_emergency(harness: Harness) -> Harness:
 def test_commits_deferred_emergency_access_after_it_ends(opened_emergency: Harness) -> None:
     harness = opened_emergency
     opened_ms = harness.timestamp_ms - DAY_MS
-    assert harness.submit("gateway-b", glass("now", harness.timestamp_ms)) == NO_BASIS
-    assert harness.submit("gateway-b", glass("before", opened_ms - 1)) == NO_BASIS
-    assert harness.submit("gateway-b", glass("later", opened_ms + 10 * DAY_MS)) == NO_BASIS
-    assert harness.submit("gateway-b", glass("then", opened_ms + 1)) == OK
+    assert is_flagged(harness, "gateway-b", glass("now", harness.timestamp_ms))
+    assert is_flagged(harness, "gateway-b", glass("before", opened_ms - 1))
+    assert is_flagged(harness, "gateway-b", glass("later", opened_ms + 10 * DAY_MS))
+    assert not is_flagged(harness, "gateway-b", glass("then", opened_ms + 1))
     # The access is logged, but no key can be granted for it anymore.
     at = logged(harness, glass("then", opened_ms + 1))
     assert harness.submit("gateway-a", opening(ANNA, SUMMARY)) == OK
@@ -510,24 +523,24 @@ def test_commits_deferred_emergency_access_after_it_ends(opened_emergency: Harne
         {"basis": "author", "cited": None},
     ],
 )
-def test_rejects_deferred_access_outside_the_emergency(
+def test_flags_deferred_access_outside_the_emergency(
     opened_emergency: Harness, changed: dict[str, Any]
 ) -> None:
     at_ms = opened_emergency.timestamp_ms - DAY_MS + 1
-    assert opened_emergency.submit("gateway-b", glass("1", at_ms, **changed)) == NO_BASIS
+    assert is_flagged(opened_emergency, "gateway-b", glass("1", at_ms, **changed))
 
 
-def test_rejects_emergency_of_another_hospital_or_patient(
+def test_flags_emergency_of_another_hospital_or_patient(
     opened_emergency: Harness,
 ) -> None:
     harness = opened_emergency
     at_ms = harness.timestamp_ms - DAY_MS + 1
     theirs = glass("1", at_ms, actor=person("doctor-a"), author=HOSPITAL_B)
-    assert harness.submit("gateway-a", theirs) == NO_BASIS
+    assert is_flagged(harness, "gateway-a", theirs)
     harness.register("bert")
     summary = emergency_summary(person("bert"))
     of_bert = glass("2", at_ms, access=case_of("bert", "2"), category=summary)
-    assert harness.submit("gateway-b", of_bert) == NO_BASIS
+    assert is_flagged(harness, "gateway-b", of_bert)
 
 
 def test_later_erasure_or_suspension_does_not_block_deferred_access(
@@ -543,10 +556,35 @@ def test_later_erasure_or_suspension_does_not_block_deferred_access(
     harness.suspend(person("doctor-a"))
     assert harness.submit("gateway-a", own("now")).code == "access.reader_suspended"
     assert harness.submit("gateway-a", second) == OK
-    assert second.deferred is not None
-    stranger = msgspec.structs.replace(own("3"), actor=person("doctor-b"))
-    refused = harness.submit("gateway-a", deferred(stranger, second.deferred.head))
-    assert refused == Result("access.not_reader", "actions[0].actor")
+
+
+@pytest.mark.parametrize("stranger", ["doctor-b", "anna", "nobody"])
+def test_line_cannot_blame_an_outsider(harness: Harness, stranger: str) -> None:
+    line = deferred(access("1", RECORD, actor=stranger, basis="author"), EMPTY.head)
+    assert is_flagged(harness, "gateway-a", line)
+    ((_, entry),) = queries.accesses_of(harness.state, ANNA, limit=9)
+    assert entry.actor == person("gateway-a")
+
+
+def test_flags_lines_about_what_the_chain_has_lost(harness: Harness) -> None:
+    read = partial(access, "1", actor="doctor-a", basis="author")
+    for claim in (read(RECORD, record_of("anna", "lost")), read(patient="nobody")):
+        assert is_flagged(harness, "gateway-a", deferred(claim, EMPTY.head))
+
+
+def test_flagged_line_grants_nothing_although_its_consent_is_active(harness: Harness) -> None:
+    custodians = ("hospital-b", "wholesaler")
+    assert harness.submit("admin-a", CustodiansName(custodians, "unrestricted")) == OK
+    assert harness.submit("gateway-a", key_split("anna", custodians)) == OK
+    line = deferred(access("1", RECORD, cited=FOR_B), EMPTY.head, harness.timestamp_ms)
+    assert is_flagged(harness, "gateway-b", line)
+    at = logged(harness, line)
+    assert harness.submit("gateway-a", key_grant(at)).code == NO_BASIS.code
+    assert harness.submit("gateway-b", share_grant(at, "hospital-b")).code == NO_BASIS.code
+    again = Deferred(logged_ms(at), EMPTY.head, EMPTY.head, at)
+    assert is_flagged(harness, "gateway-b", access("2", RECORD, cited=FOR_B, deferred=again))
+    assert harness.submit("anna", revoke(FOR_B)) == OK
+    assert not may_know_of(harness.state, person("doctor-b"), ANNA, harness.timestamp_ms)
 
 
 # Disputes.

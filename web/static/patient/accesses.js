@@ -89,7 +89,7 @@ function Body({ data, view }) {
   /** @param {any[]} ofDay */
   const lines = (ofDay) =>
     groupedBy(ofDay, ({ access }) =>
-      [access.actor, access.purpose, access.basis, access.cited].join(),
+      [access.actor, access.purpose, access.basis, access.cited, access.flagged].join(),
     )
       .sort(([, a], [, b]) => rank(a) - rank(b))
       .map(([key, reads]) => html`<${Line} key=${key} ...${{ reads, data, view }} />`);
@@ -166,8 +166,8 @@ function Line({ reads, data, view }) {
       ${t("patient.accesses.when", { count, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
     </p>
     <${Titles} titles=${titlesOf(reads, data)} />
-    <p class="muted">
-      ${t(`patient.accesses.rights.${right}`, { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) })}${" "}
+    <p class=${access.flagged ? "notice warning" : "muted"}>
+      ${t(`patient.accesses.rights.${access.flagged ? "flagged" : right}`, { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) })}${" "}
       ${deferred && t("patient.accesses.deferred", { time: dateTime(deferred.accessed_ms) })}
     </p>
     ${reads.map(({ id, dispute }) => dispute && id.startsWith(patient.id) && html`<${Dispute} key=${id} ...${{ patient, dispute }} />`)}

@@ -14,6 +14,7 @@ import { NIGHT, SERIES, byReader, countPatients, unusualFirst } from "./unusual.
 
 const LOADED_MAX = 20_000;
 const FLAGS = [
+  "flagged",
   "no_encounter",
   "colleague",
   "same_family_name",

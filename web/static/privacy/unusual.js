@@ -31,6 +31,7 @@ export function unusualFirst(listed) {
     if (hour >= NIGHT.from || hour < NIGHT.until) flags.push("night");
   }
   for (const { logged, flags } of accesses) {
+    if (logged.access.flagged) flags.push("flagged");
     if (logged.access.basis === "emergency") flags.push("emergency");
     if (logged.dispute && logged.dispute.outcome !== "justified") flags.push("disputed");
   }

@@ -112,6 +112,11 @@ def test_patient_reading_their_own_record_is_the_only_agent() -> None:
     assert agent["who"] == {"reference": f"Patient/{PATIENT.hex()}"}
 
 
+def test_flagged_access_has_an_extension() -> None:
+    found = valid(audit.audit_event(ACCESS, access(flagged=True), CLINICIAN, HOSPITAL))
+    assert found["extension"] == [{"url": "urn:medlock:extension:flagged", "valueBoolean": True}]
+
+
 def test_deferred_access_has_its_original_time() -> None:
     deferred = Deferred(AT_MS - 60_000, bytes(32), bytes(32))
     found = valid(audit.audit_event(ACCESS, access(deferred=deferred), CLINICIAN, HOSPITAL))
