@@ -12,7 +12,8 @@ import {
   revocations,
 } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
-import { entriesOf, partsOf } from "./entries.js";
+import { entriesOf } from "./entries.js";
+import { partsOf } from "./parts.js";
 import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
 import { hasEnded } from "./patient.js";
 /** @import {BodyProps, View} from "./frame.js" */

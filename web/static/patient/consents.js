@@ -1,16 +1,12 @@
-/** Describes consents in sentences, and provides the form that grants one. */
+/** Describes consents in sentences. */
 
-import { useState } from "preact/hooks";
-import { Problem } from "../lib/problems.js";
-import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
+import { unreachable } from "../lib/problems.js";
 import { date, listed, t } from "../lib/i18n.js";
 import { entriesModule, hasEnded } from "./patient.js";
 /** @import {Session} from "../lib/session.js" */
-/** @import {View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
 export const DAY_MS = 86_400_000;
-const OFFERED_PURPOSES = ["TREAT", "HPAYMT", "HRESCH"];
 
 /** @param {string[]} purposes @param {string} effect */
 export const purposesInWords = (purposes, effect = "permit") =>
@@ -39,7 +35,8 @@ export function readerInWords(reader, name) {
 
 /** @param {Patient} patient */
 export async function loadParts(patient) {
-  const { entriesOf, partsOf, restrictedCategory } = await entriesModule();
+  const { entriesOf, restrictedCategory } = await entriesModule();
+  const { partsOf } = await import("./parts.js").catch(unreachable);
   const parts = await partsOf(patient, await entriesOf(patient));
   return parts.set(await restrictedCategory(patient.id), t("patient.parts.restricted"));
 }
@@ -56,128 +53,3 @@ export const permissionsIn = (session, consents) =>
 /** @param {{id: string}[]} consents */
 export const revocations = (consents) =>
   consents.map(({ id }) => ({ type: "consent.revoke", consent: id }));
-
-/**
- * Returns the members as select options, starting with an empty choice.
- * @param {Session} session
- */
-export const memberOptions = (session) => [
-  ["", t("patient.choose")],
-  ...session.members.map(({ id, name }) => [id, name]),
-];
-
-/**
- * The form that grants a consent. With `asked`, it also resolves that access request.
- * @param {{view: View, close: () => void, asked?: {id: string, request: any}}} props
- */
-export function PermitForm({ view: { patient, done }, close, asked }) {
-  const { session } = patient;
-  const {
-    organization,
-    purposes = OFFERED_PURPOSES,
-    categories = [],
-    valid_until_ms: askedMs = null,
-  } = asked?.request ?? {};
-  const [isLimited, setLimited] = useState(categories.length > 0);
-  const periods = ["30", "365"].map((days) => [days, t(`patient.permit.days.${days}`)]);
-  if (askedMs) periods.unshift(["asked", t("patient.permit.as_asked", { date: date(askedMs) })]);
-
-  /** @param {Record<string, string>} values @param {FormData} all */
-  async function permit({ grantee = organization, period }, all) {
-    const ends = new Map([
-      ["asked", askedMs],
-      ["open", null],
-    ]);
-    const terms = {
-      purposes: all.getAll("purposes").sort(),
-      categories: all.getAll("categories").sort(),
-      valid_until_ms: ends.has(period)
-        ? ends.get(period)
-        : session.nowMs() + Number(period) * DAY_MS,
-    };
-    // The ledger treats an empty list as "all", so require a selection.
-    const scopes = isLimited && !terms.categories.length ? [] : [terms.categories];
-    // "All" excludes restricted records, so they get a permission of their own.
-    if (all.has("restricted"))
-      scopes.push([await (await entriesModule()).restrictedCategory(patient.id)]);
-    if (!terms.purposes.length || !scopes.length) throw new Problem("consent.nothing_chosen");
-    const grants = await Promise.all(
-      scopes.map((categories) => patient.grant("permit", grantee, { ...terms, categories })),
-    );
-    const [grant] = grants;
-    const answer = asked
-      ? [{ type: "access.decide", request: asked.id, effect: "permit", consent: grant.consent }]
-      : [];
-    await session.submit([...grants, ...answer]);
-    close();
-    await done(
-      t("patient.permit.done", {
-        who: session.nameOf(grantee),
-        until: untilInWords(terms.valid_until_ms),
-      }),
-    );
-  }
-
-  return html`<${Form} submit=${t("patient.permit.submit")} action=${permit} cancel=${close}>
-    ${!asked && html`<${Field} label=${t("patient.permit.who")} name="grantee" required options=${memberOptions(session)} />`}
-    <div onChange=${(/** @type {any} */ event) => setLimited(event.target.value === "some")}>
-      <${Choices}
-        legend=${t("patient.permit.what")}
-        name="extent"
-        chosen=${[categories.length ? "some" : "all"]}
-        options=${["all", "some"].map((each) => [each, t(`patient.permit.${each}`)])}
-      />
-    </div>
-    ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
-    <${Choices}
-      several
-      legend=${t("patient.permit.restricted_why")}
-      name="restricted"
-      chosen=${[]}
-      options=${[["yes", t("patient.permit.restricted")]]}
-    />
-    <${Choices}
-      several
-      legend=${t("patient.permit.why")}
-      name="purposes"
-      chosen=${asked ? purposes : ["TREAT"]}
-      options=${purposes.map((/** @type {string} */ each) => [each, t("patient.permit.for", { purpose: purposesInWords([each]) })])}
-    />
-    <${Choices}
-      legend=${t("patient.permit.period")}
-      name="period"
-      chosen=${[periods[0][0]]}
-      options=${[...periods, ["open", t("patient.permit.open")]]}
-    />
-  <//>`;
-}
-
-/** @param {{patient: Patient, asked: string[]}} props */
-function PartChoices({ patient, asked }) {
-  const [chosen, setChosen] = useState(asked);
-  const load = useLoad(async () => {
-    const { emergencySummary, restrictedCategory } = await entriesModule();
-    const parts = await loadParts(patient);
-    const ids = new Set([...parts.keys(), ...asked]);
-    ids.delete(await restrictedCategory(patient.id));
-    const options = [...ids].map((id) => [id, parts.get(id) ?? t("patient.permit.part_asked")]);
-    return { options, summary: await emergencySummary(patient.id) };
-  });
-  /** @param {any} event */
-  const update = (event) =>
-    setChosen(new FormData(event.target.form).getAll("categories").map(String));
-  return html`<${Loaded} load=${load}>
-    <div onChange=${update}>
-      <${Choices}
-        several
-        legend=${t("patient.permit.parts")}
-        name="categories"
-        chosen=${asked}
-        options=${load.data?.options ?? []}
-      />
-    </div>
-    <div role="status">
-      ${!chosen.includes(load.data?.summary ?? "") && html`<p class="notice warning">${t("patient.permit.no_summary")}</p>`}
-    </div>
-  <//>`;
-}

@@ -6,7 +6,8 @@ import { Choice, Choices, Field, Form, Table, href, html } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { partsInWords } from "./consents.js";
 import { dayOf } from "../record/values.js";
-import { entriesOf, partsOf } from "./entries.js";
+import { entriesOf } from "./entries.js";
+import { partsOf } from "./parts.js";
 import { Note, patientPage } from "./frame.js";
 /** @import {BodyProps} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */

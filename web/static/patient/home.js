@@ -4,8 +4,7 @@ import { useState } from "preact/hooks";
 import { unreachable } from "../lib/problems.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
-import { ChangeNotice } from "./change-notice.js";
-import { DAY_MS, PermitForm, purposesInWords, readerInWords } from "./consents.js";
+import { DAY_MS, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {BodyProps, View} from "./frame.js" */
@@ -64,14 +63,15 @@ async function load(patient) {
       .filter(({ access }, index) => index === actors.indexOf(access.actor))
       .slice(0, READERS_SHOWN),
     changes,
+    notices: changes.length ? await import("./change-notice.js").catch(unreachable) : null,
   };
 }
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest, changes }, view }) {
+function Body({ data: { requests, emergencies, plans, latest, changes, notices }, view }) {
   const { patient } = view;
   return html`
-    ${changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
+    ${changes.map((each) => html`<${notices?.ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
     ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
     ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
     ${plans.map(
@@ -137,10 +137,16 @@ function Request({ view, asked }) {
       patient.may("consent") &&
       html`<${Reveal}
         label=${t("patient.home.choose")}
-        form=${(/** @type {() => void} */ close) => html`<${PermitForm} ...${{ view, asked, close }} />`}
+        form=${(/** @type {() => void} */ close) => html`<${LazyPermitForm} ...${{ view, asked, close }} />`}
       >
         <${Button} kind="secondary" action=${refuse}>${t("patient.home.refuse")}<//>
       <//>`
     }
   </section>`;
+}
+
+/** @param {any} props */
+function LazyPermitForm(props) {
+  const load = useLoad(() => import("./permit-form.js").catch(unreachable));
+  return html`<${Loaded} load=${load}>${() => html`<${load.data?.PermitForm} ...${props} />`}<//>`;
 }

@@ -8,7 +8,7 @@ import { t } from "../lib/i18n.js";
 import { Results } from "../record/results.js";
 import { Summary, itemOf } from "../record/summary.js";
 import { authorOf, emergencySummary, labeled, openEntry, wholeRecordOf } from "./entries.js";
-import { OpenedEntry } from "./entry-list.js";
+import { OpenedEntry } from "./entry.js";
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Item, ViewProps} from "../record/summary.js" */
 /** @import {Entry} from "./entries.js" */

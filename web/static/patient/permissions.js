@@ -3,9 +3,7 @@
 import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import {
-  PermitForm,
   loadParts,
-  memberOptions,
   partsInWords,
   permissionsIn,
   purposesInWords,
@@ -15,6 +13,7 @@ import {
 } from "./consents.js";
 import { Reveal, patientPage, shortNumber } from "./frame.js";
 import { hasEnded } from "./patient.js";
+import { PermitForm, memberOptions } from "./permit-form.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 

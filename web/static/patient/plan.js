@@ -3,7 +3,7 @@
 import { Button, Field, Form, html } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { entriesOf, openEntry } from "./entries.js";
-import { OpenedEntry } from "./entry-list.js";
+import { OpenedEntry } from "./entry.js";
 import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {View} from "./frame.js" */

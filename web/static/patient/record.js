@@ -7,9 +7,9 @@ import { Button, download, html } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
 import { RecordView } from "../record/view.js";
 import { authorOf, openEntry, wholeRecordOf } from "./entries.js";
-import { printEntries } from "./entry-list.js";
 import { patientPage } from "./frame.js";
 import { Opened } from "./opened.js";
+import { printEntries } from "./print.js";
 /** @import {ViewProps} from "../record/summary.js" */
 /** @import {Entry} from "./entries.js" */
 /** @import {BodyProps} from "./frame.js" */

@@ -1,7 +1,7 @@
-/** Lists entries by type. An entry that is still encrypted is decrypted when it is shown. */
+/** Shows one entry, and decrypts it if it is still encrypted. */
 
 import { fromBase64url } from "../lib/bytes.js";
-import { Resource, filesOf, grouped, titleOf } from "../lib/fhir.js";
+import { Resource, filesOf, titleOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Failure, Loaded, download, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
@@ -18,28 +18,6 @@ const EXTENSIONS = new Map([
   ["image/png", "png"],
   ["text/plain", "txt"],
 ]);
-
-/**
- * Lists entries, with unreadable ones first because one could be an allergy.
- * @param {{patient: Patient, entries: Entry[]}} props
- */
-export function EntryList({ patient, entries }) {
-  const failed = entries.filter((entry) => entry.error);
-  const groups = grouped(
-    entries.filter((entry) => !entry.error),
-    (entry) => entry.label.kind,
-  );
-  if (failed.length) groups.unshift({ heading: t("patient.record.failed"), items: failed });
-  return groups.map(
-    ({ heading, items }) =>
-      html`<section class="card entries" key=${heading}>
-        <h2>${heading}</h2>
-        <ul class="list">
-          ${items.map((entry) => html`<li key=${entry.id}><${OpenedEntry} ...${{ patient, entry }} /></li>`)}
-        </ul>
-      </section>`,
-  );
-}
 
 /** @param {{patient: Patient, entry: Entry}} props */
 export function OpenedEntry({ patient, entry }) {
@@ -81,11 +59,4 @@ async function saveFiles(patient, entry) {
   } catch (cause) {
     throw new Problem("content.does_not_open", { cause });
   }
-}
-
-/** Prints once every entry on the page has opened or failed. */
-export async function printEntries() {
-  do await new Promise((resolve) => setTimeout(resolve, 100));
-  while (document.querySelector("main [aria-busy]"));
-  print();
 }
