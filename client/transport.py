@@ -16,12 +16,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
+from io import BytesIO
 from ipaddress import ip_address
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
 import msgspec
+from aiohttp.payload import TOO_LARGE_BYTES_BODY
 from yarl import URL
 
 from chain.errors import InvalidMessage
@@ -294,7 +296,7 @@ class Transport:
                 response = await self._session.request(
                     call.method,
                     self._url(call.path, call.query),
-                    data=body,
+                    data=_in_pieces(body),
                     headers={**call.headers, **bearer},
                     allow_redirects=False,
                     ssl=self._tls,
@@ -443,6 +445,11 @@ def _unread(response: Response) -> aiohttp.ClientResponse:
     if response.unread is None:
         raise unusable("the response has no content")
     return response.unread
+
+
+def _in_pieces(body: object) -> object:
+    """Turns a large body into a stream. aiohttp writes bytes at once, which blocks the loop."""
+    return BytesIO(body) if isinstance(body, bytes) and len(body) > TOO_LARGE_BYTES_BODY else body
 
 
 async def _collect(chunks: AsyncIterator[bytes], bytes_max: int) -> bytes | None:
