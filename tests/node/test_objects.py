@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from minio.versioningconfig import VersioningConfig
 
+from chain.ownership import is_hash_of
 from ledger.ids import organization_owner
 from ledger.schema.care import ATTESTATION
 from ledger.schema.consortium import StorageDeclare
@@ -35,7 +36,7 @@ from tests.gateway.http.harness import patient
 from tests.network.gateways import A, Gateways
 from tests.network.harness import NODES, Testnet, medlock
 from tests.network.reconfigured import AT, log, restart, write
-from tests.node.cluster import NAMES, cluster
+from tests.node.cluster import NAMES, cluster, hash_of
 from tests.support.object_store import (
     ACCESS_KEY,
     NEEDS_SERVER,
@@ -550,11 +551,11 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
             sent = await backends[0].submit(four.transaction(each, declaration), ())
             assert await backends[0].committed(sent, TIMEOUT_S)
         await backends[0].submit(four.sealed(old), [old])
-        await async_until(lambda: all(each.attachments.is_moved(name(old)) for each in backends))
+        await async_until(lambda: all(each.attachments.is_moved(hash_of(old)) for each in backends))
 
         async def read(backend: Any) -> bytes:
-            with backend.reading([name(old)]):
-                return await backend.in_thread(partial(backend.attachments.read, name(old)))
+            with backend.reading([hash_of(old)]):
+                return await backend.in_thread(partial(backend.attachments.read, hash_of(old)))
 
         relay.fault = "silent"
         try:
@@ -562,7 +563,7 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
             await async_until(lambda: relay.withheld >= 4 * len(backends))
             behind = four.start(late).backend.attachments
             for each in holders:
-                request = AttachmentRequest(1 << 30, (name(old),), 0, len(old))
+                request = AttachmentRequest(1 << 30, (hash_of(old),), 0, len(old))
                 four.nodes[late].node.parts.mesh.send(each, Channel.BULK, *encode(request))
             await async_until(lambda: relay.withheld >= 5 * len(backends))
             four.nodes[holders[2]].node.parts.mesh.cut(NAMES)  # Now every other vote is needed.
@@ -572,15 +573,15 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
         finally:
             relay.fault = ""
         assert set(await reads) == {old}
-        await async_until(lambda: behind.has(name(old)))
+        await async_until(lambda: behind.has(hash_of(old)))
 
         # An idle node fetches an object that it finds to be wrong.
-        await async_until(lambda: backends[0].attachments.is_moved(name(new)))
-        prefixes[holders[0]].put(name(old), new)
+        await async_until(lambda: backends[0].attachments.is_moved(hash_of(new)))
+        prefixes[holders[0]].put(hash_of(old), new)
         with pytest.raises(AttachmentDamaged):
             await read(backends[0])
         four.nodes[holders[0]].node.replication.retain(())  # Housekeeping does this every second.
-        await async_until(lambda: backends[0].attachments.is_moved(name(old)))
+        await async_until(lambda: backends[0].attachments.is_moved(hash_of(old)))
         assert await read(backends[0]) == old
         assert not four.board.penalties
 
@@ -622,7 +623,7 @@ async def test_a_real_node_through_an_outage_a_restore_and_an_erasure(
         assert (await gateways.get(A, moved)).body == first
         url = f"{network.base(A)}/v1/attachments/{digest.hex()}"
         ciphertext = (await gateways.get(A, url)).body
-        assert name(ciphertext) == digest
+        assert is_hash_of(digest, ciphertext)
 
         medlock("stop", "--dir", directory.path)
         assert inspected(0)["contents"] == "hashed"
