@@ -3,12 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from chain.errors import InvalidMessage
-from chain.transaction import SIGNED, Approval
+from chain.errors import InvalidMessage, Rejected
+from chain.keys import Domain, SigningKey
+from chain.transaction import BODY, SIGNED, Approval, sign_transaction
 from ledger.actions import Action
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalOpen, ProposalVote
 from node.blocks.admission import Offered
+from node.blocks.execution import Executed, InvalidBlock
 from p2p.wire import TransactionBatch, TransactionItem
 from simulator.consortium import enroll_action
 from tests.node.lone_validator import LoneValidator
@@ -24,6 +26,19 @@ def forged(raw: bytes) -> bytes:
     signed = SIGNED.decode(raw)
     approval = Approval(bytes(16), enroll_action(bytes(16)).signing_key, signed.signature)
     return SIGNED.encode(replace(signed, approvals=(approval,)))
+
+
+def cosigned(one: LoneValidator, raw: bytes, count: int, *, is_valid: bool = True) -> bytes:
+    """Returns member `a`'s transaction `raw` with `count` co-signatures, signed again by its
+    sender. Unless `is_valid`, the last co-signature is for another body."""
+    body, genesis, key = SIGNED.decode(raw).body, one.simulation.genesis.hash, SigningKey(bytes(32))
+    bodies = [body] * (count - 1) + [body if is_valid else b""]
+    approvals = tuple(
+        Approval(index.to_bytes(16), key.public, key.sign(genesis, Domain.APPROVAL, each))
+        for index, each in enumerate(bodies)
+    )
+    sender = one.simulation.consortium._administrators["a"]
+    return SIGNED.encode(sign_transaction(BODY.decode(body), sender, genesis, approvals))
 
 
 @pytest.mark.parametrize("path", ["client", "gossip", "proposal"])
@@ -62,3 +77,59 @@ def test_suspended_member_adds_nothing_and_its_relay_is_not_penalized() -> None:
         one.decide(one.executed(opening, *votes).block)
         gossip(one, "b", signed("c"), signed("c", ErasureAttest(bytes(32))))
         assert (len(one.node.parts.mempool), one.penalties) == (0, [])
+
+
+def test_wasteful_signer_loses_only_its_own_use_of_that_relay() -> None:
+    with LoneValidator() as one:
+        wasteful = [cosigned(one, one.transaction(), 16, is_valid=False) for _ in range(100)]
+        own, relayed = one.transaction(), one.transaction()
+        other = one.simulation.consortium.transaction("c", one.now_ms)
+        gossip(one, "b", *wasteful)
+        gossip(one, "b", own, other)
+        gossip(one, "c", relayed)
+        assert {entry.prepared.raw for entry in one.node.parts.mempool} == {other, relayed}
+        one.simulation.advance(2)
+        one.pool(own)
+
+
+@pytest.mark.parametrize("path", ["client", "gossip", "proposal"])
+def test_app_is_refused_before_its_actions_are_decoded(path: str) -> None:
+    with LoneValidator() as one:
+        consortium, key = one.simulation.consortium, SigningKey(bytes(32))
+        app = replace(enroll_action(bytes(16)), kind="app", signing_key=key.public)
+        one.decide(one.executed(consortium.transaction("a", one.now_ms, app)).block)
+        malformed = SIGNED.decode(consortium.transaction("a", one.now_ms, ErasureAttest(b"")))
+        body = replace(BODY.decode(malformed.body), sender=app.principal)
+        raw = SIGNED.encode(sign_transaction(body, key, one.simulation.genesis.hash))
+        block_ms = one.now_ms if path == "proposal" else None
+        (outcome,) = one.node.admission.admit(
+            [Offered(raw, ())], one.node.parameters, strict=path == "client", block_ms=block_ms
+        )
+        assert isinstance(outcome, Rejected)
+        assert outcome.code == "sender.wrong_kind"
+
+
+def test_only_one_of_two_valid_copies_is_committed() -> None:
+    with LoneValidator() as one:
+
+        def validate(*raws: bytes) -> Executed:
+            block = one.executed(*raws).block
+            return one.result(one.node.validate(block, fresh=True, certified=False))
+
+        first = one.transaction()
+        second = cosigned(one, first, 1)
+        one.pool(first)
+        gossip(one, "c", second)
+        assert [entry.prepared.raw for entry in one.node.parts.mempool] == [first]
+        with pytest.raises(InvalidBlock, match=r"block\.repeated_transaction"):
+            validate(first, second)
+        with pytest.raises(InvalidBlock, match=r"block\.bad_transaction"):
+            validate(forged(first))
+
+        executed = validate(second)
+        assert [each.raw for each in executed.prepared] == [second]
+        one.decide(executed.block)
+        gossip(one, "b", first)
+        assert (len(one.node.parts.mempool), one.penalties) == (0, [])
+        with pytest.raises(InvalidBlock, match=r"block\.repeated_transaction"):
+            validate(first)
