@@ -11,6 +11,7 @@ from testnet.transcript import Command, Shell, console_blocks
 from tests.support import zygote
 
 ROOT = Path(__file__).parents[2]
+NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
 
 
 def runbook(title: str) -> list[list[Command]]:

@@ -28,7 +28,7 @@ def unavailable() -> str | None:
     for program in ("ip", "bridge"):
         if shutil.which(program) is None:
             return f"`{program}` (iproute2) is not installed"
-    probe = _name("probe")
+    probe = namespace_of("probe")
     try:
         _ip("netns", "add", probe)
         _ip("netns", "del", probe)
@@ -41,7 +41,7 @@ class Switch:
     """Connects the nodes' namespaces. All nodes share one segment until `split` is called."""
 
     def __init__(self) -> None:
-        self.namespace = _name("switch")
+        self.namespace = namespace_of("switch")
 
     def split(self, *groups: Sequence[str]) -> None:
         """Gives each group its own segment, and disconnects nodes that are in no group."""
@@ -72,7 +72,7 @@ class Switch:
             self._ip("link", "set", f"segment{index}", "up")
         self._ip("link", "add", f"segment{len(NODES)}", "type", "bridge")
         for name in NODES:
-            inner = _name(name)
+            inner = namespace_of(name)
             self._ip("link", "add", _port(name), "type", "veth", "peer", "eth0", "netns", inner)
             self._ip("link", "set", _port(name), "up")
             _ip("-n", inner, "link", "set", "eth0", "address", mac_address(name))
@@ -84,6 +84,13 @@ class Switch:
                 _ip("-n", inner, "neighbour", "add", address(other), "dev", "eth0", *known)
         self.heal()
 
+    def connect_clients(self) -> None:
+        """Links this process's namespace, which must be disposable, to the first segment."""
+        _ip("link", "add", "clients", "type", "veth", "peer", "clients", "netns", self.namespace)
+        self._ip("link", "set", "clients", "master", "segment0", "up")
+        _ip("address", "add", "10.77.0.100/24", "dev", "clients")
+        _ip("link", "set", "clients", "up")
+
     def _ip(self, *arguments: str) -> None:
         _ip("-n", self.namespace, *arguments)
 
@@ -92,17 +99,25 @@ class Switch:
 
 
 @contextmanager
-def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
-    """Runs four nodes in `path`, each in its own namespace, and removes the namespaces
-    afterward."""
+def connected_namespaces() -> Iterator[Switch]:
+    """Creates a namespace for each node and one for their switch, and removes them afterward."""
     switch = Switch()
     with ExitStack() as closing:
-        for namespace in (switch.namespace, *map(_name, NODES)):
+        for namespace in (switch.namespace, *map(namespace_of, NODES)):
             _ip("netns", "add", namespace)
             closing.callback(_ip, "netns", "del", namespace)
         switch.build()
+        yield switch
+
+
+@contextmanager
+def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
+    """Runs four nodes in `path`, each in its own namespace, and removes the namespaces
+    afterward."""
+    with ExitStack() as closing:
+        switch = closing.enter_context(connected_namespaces())
         for index, name in enumerate(NODES):
-            closing.enter_context(_port_forwarder(_name(name), API_PORT + index))
+            closing.enter_context(_port_forwarder(namespace_of(name), API_PORT + index))
         network = Testnet(path)
         settings = [
             f"{name}:{key}={value}"
@@ -115,7 +130,7 @@ def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
         closing.callback(network.down)
         network.up(
             "--launcher",
-            f"ip netns exec {_name('{node}')}",
+            f"ip netns exec {namespace_of('{node}')}",
             *(argument for each in settings for argument in ("--set", each)),
         )
         yield network, switch
@@ -124,7 +139,7 @@ def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
 def limit_uplink(name: str, rate: str) -> None:
     """Limits what the node sends to `rate`, such as `10mbit`."""
     shape = ("tbf", "rate", rate, "burst", "32k", "latency", "100ms")
-    _run("tc", "-n", _name(name), "qdisc", "replace", "dev", "eth0", "root", *shape)
+    _run("tc", "-n", namespace_of(name), "qdisc", "replace", "dev", "eth0", "root", *shape)
 
 
 def address(name: str) -> str:
@@ -149,7 +164,7 @@ def _port_forwarder(namespace: str, port: int) -> Iterator[None]:
             process.kill()
 
 
-def _name(node: str) -> str:
+def namespace_of(node: str) -> str:
     return f"medlock-{os.getpid()}-{node}"
 
 

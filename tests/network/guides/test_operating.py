@@ -23,7 +23,7 @@ from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop
 from testnet.transcript import Shell, console_blocks
-from tests.network.transcript import ROOT
+from tests.network.transcript import NOT_IN_A_CLONE, ROOT
 from tests.support import zygote
 from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
@@ -31,7 +31,6 @@ from tests.support.waiting import TIMEOUT_S, until
 pytestmark = [pytest.mark.network, pytest.mark.long]
 GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
-NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
 
 
 @dataclass

@@ -1,0 +1,98 @@
+"""Injects faults under load, and checks the history. `install.py` starts this module."""
+
+import logging
+import os
+import subprocess
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+from tests.network.faults.namespaces import connected_namespaces
+from tests.network.hosts.consortium import Consortium, Host, patiently
+from tests.network.hosts.faults import INJECT
+from tests.network.hosts.history import FAULTS, History
+from tests.network.hosts.workload import Workload
+
+ROUND_MINUTES = 4
+"""A round has one fault of each kind. A shorter campaign has one round of shorter faults."""
+log = logging.getLogger(__name__)
+
+
+def inject_faults(hosts: list[Host], history: History, minutes: int, rng: Random) -> None:
+    """Strikes one host in even rounds. In odd rounds, it strikes two, which breaks the quorum."""
+    rounds = max(1, minutes // ROUND_MINUTES)
+    turn_s = minutes * 60 / rounds / len(FAULTS)
+    for number in range(rounds):
+        for kind in rng.sample(FAULTS, len(FAULTS)):
+            fault_s = turn_s * rng.uniform(0.2, 0.6)
+            time.sleep(turn_s - fault_s)
+            for host in hosts:
+                assert host.node.poll() is None, f"{host.member} has stopped by itself"
+            victims = rng.sample(hosts, 1 + number % 2)
+            with ExitStack() as repairs:
+                detail = INJECT[kind](victims, rng, repairs)
+                names = " and ".join(host.member for host in victims)
+                log.info("%s (%s) of %s for %.0f s", kind, detail, names, fault_s)
+                time.sleep(fault_s)
+            history.faults.append(kind)
+            log.info(
+                "  repaired; %d writes, %d reads", len(history.acknowledged), len(history.served)
+            )
+
+
+def run(consortium: Consortium, minutes: int, rng: Random) -> bool:
+    """Runs the campaign, and returns whether its history has no violations."""
+    hosts = list(consortium.hosts.values())
+    workload = Workload(consortium)
+    history = workload.history
+    clients = list(workload.clients())
+    with ThreadPoolExecutor(len(clients)) as threads:
+        running = [threads.submit(client) for client in clients]
+        try:
+            inject_faults(hosts, history, minutes, rng)
+        finally:
+            workload.stopping.set()
+    for client in running:
+        client.result()
+    # The final requests do not count here, because they meet no faults.
+    found = set(history.violations(history.acknowledged, history.served))
+    try:
+        consortium.wait_until_ready()
+    except OSError as error:
+        found.add(f"not ready without faults or load: {error}")
+    workload.check_service()
+    patiently(workload.check_settled)
+    log.info("faults: %s", dict(Counter(history.faults)))
+    log.info("acknowledged: %s", dict(Counter(each.protocol for each in history.acknowledged)))
+    log.info("served reads: %d; unavailable: %d", len(history.served), len(history.unavailable))
+    stored, logged = patiently(workload.stored), patiently(workload.logged)
+    log.info("stored writes: %d; logged reads: %d", len(stored), len(logged))
+    violations = sorted(found.union(history.violations(stored, logged)))
+    log.info("violations: %s", "\n".join(violations) or "none")
+    return not violations
+
+
+def main() -> None:
+    assert os.getpid() == 1, "this module changes mounts and links: use `scripts/campaign hosts`"
+    folder, minutes, seed = Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
+    console = logging.StreamHandler()
+    console.setLevel(logging.INFO)
+    handlers = (console, logging.FileHandler(folder / "history.log"))
+    logging.basicConfig(level=logging.DEBUG, format="%(asctime)s %(message)s", handlers=handlers)
+    # Named namespaces and libfaketime would leave files in these folders.
+    for path in ("/run/netns", "/dev/shm"):
+        subprocess.run(["mount", "--types", "tmpfs", "tmpfs", path], check=True)
+    with connected_namespaces() as switch:
+        switch.connect_clients()
+        consortium = Consortium(folder / "home")
+        consortium.found()
+        log.info("founded the consortium in %s", folder)
+        sys.exit(0 if run(consortium, minutes, Random(seed)) else 1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,119 @@
+"""The campaign's FHIR, HL7 v2 and EPCIS clients, which share no code with Medlock.
+
+OSError means that a node is unavailable, which a fault excuses. Nothing excuses a
+`WrongResponseError`.
+"""
+
+import json
+import re
+import socket
+import ssl
+from collections.abc import Iterator
+from http.client import HTTPException
+from threading import Lock
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urljoin
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+
+from tests.network.hosts.consortium import MLLP_PORT, Host
+from tests.network.transcript import ROOT
+
+SAMPLES = ROOT / "configs" / "samples"
+GLN = "9521141000014"
+GTIN = "09521141101018"
+TIMEOUT_S = 15
+"""Shorter than many faults, so that a retry can overtake its first attempt."""
+
+
+class WrongResponseError(Exception):
+    """A node rejected a valid request, failed on it or returned the wrong content."""
+
+
+class Client:
+    """A principal who uses their organization's node."""
+
+    def __init__(self, host: Host, tls: ssl.SSLContext, wallet: str = "service") -> None:
+        self.host = host
+        self.wallet = wallet
+        self._tls = tls
+        self._opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))
+        self._token: str | None = None
+        self._signing_in = Lock()
+
+    def status(self) -> Any:
+        return self._request("/v1/status", {})[0]
+
+    def create(self, resource: dict[str, Any], key: str) -> str:
+        """Creates a resource with an idempotency key, and returns its ID."""
+        headers = {"Idempotency-Key": key, "Prefer": "return=representation"}
+        created, _ = self._request(f"/fhir/R4/{resource['resourceType']}", headers, resource)
+        return str(created["id"])
+
+    def read(self, reference: str, purpose: str) -> Any:
+        return self._request(f"/fhir/R4/{reference}", {"Purpose-Of-Use": purpose})[0]
+
+    def search(self, query: str) -> Iterator[Any]:
+        url: str | None = f"/fhir/R4/{query}&_count=100"
+        while url is not None:
+            bundle, _ = self._request(url, {})
+            for entry in bundle.get("entry", []):
+                if entry["resource"]["resourceType"] == "OperationOutcome":
+                    raise OSError(f"incomplete search: {entry}")
+                yield entry["resource"]
+            url = next((each["url"] for each in bundle["link"] if each["relation"] == "next"), None)
+
+    def commission(self, serial: str) -> None:
+        document = json.loads((SAMPLES / "supply" / "commissioning.json").read_bytes())
+        (event,) = document["epcisBody"]["eventList"]
+        event["epcList"] = [f"https://id.gs1.org/01/{GTIN}/21/{serial}"]
+        self._request("/epcis/events", {}, document)
+
+    def events(self) -> Iterator[Any]:
+        url: str | None = "/epcis/events?perPage=100"
+        while url is not None:
+            document, url = self._request(url, {})
+            yield from document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
+
+    def admit(self, visit: str) -> None:
+        """Sends the sample admission over MLLP, with another visit number."""
+        message = (SAMPLES / "admission.hl7").read_text("utf-8").replace("\n", "\r")
+        message = message.replace("MSG-1", visit).replace("V-9001", visit)
+        with (
+            socket.create_connection((self.host.name, MLLP_PORT), TIMEOUT_S) as plain,
+            self._tls.wrap_socket(plain, server_hostname=self.host.name) as connection,
+        ):
+            connection.sendall(f"\x0b{message}\x1c\r".encode())
+            answer = b""
+            while not answer.endswith(b"\x1c\r"):
+                if not (received := connection.recv(4096)):
+                    raise OSError("closed without an ACK")
+                answer += received
+        if f"MSA|AA|{visit}\r".encode() not in answer:
+            raise WrongResponseError(answer)
+
+    def _request(
+        self, url: str, headers: dict[str, str], body: object = None
+    ) -> tuple[Any, str | None]:
+        """Returns the response's JSON, and the URL in its Link header."""
+        with self._signing_in:
+            self._token = self._token or self.host.medlock(f"wallet token --as {self.wallet}")
+        request = Request(
+            urljoin(self.host.url, url),
+            None if body is None else json.dumps(body).encode(),
+            {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+            | headers,
+        )
+        try:
+            with self._opener.open(request, timeout=TIMEOUT_S) as response:
+                link = re.search(r'<(.+?)>; rel="next"', response.headers.get("Link", ""))
+                return json.load(response), link[1] if link else None
+        except HTTPError as error:
+            if error.code == 401:
+                self._token = None
+            problem = f"{error.code}: {error.read()!r}"
+            if error.code in {401, 429, 502, 503, 504}:
+                raise OSError(problem) from error
+            raise WrongResponseError(problem) from error
+        except HTTPException as error:
+            raise OSError("incomplete response") from error

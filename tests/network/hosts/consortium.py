@@ -1,0 +1,207 @@
+"""Four hosts on which an ordinary user founds a consortium by the operator's guide."""
+
+import logging
+import os
+import re
+import shlex
+import subprocess
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from testnet.transcript import Shell, console_blocks
+from tests.network.faults.namespaces import address, namespace_of
+from tests.network.harness import NODES
+from tests.network.transcript import ROOT
+from tests.support import databases
+from tests.support.certificates import certificate_for
+
+FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+PATIENCE_S = 300
+"""How long anything may take while there is no fault, even on a busy machine."""
+HOSPITALS = ("hospital-a", "hospital-b")
+PROXIED = "hospital-b"
+"""The member that uses nginx and PostgreSQL."""
+MLLP_PORT = 2575
+AS_USER = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
+SETTINGS = """
+api.listen = "0.0.0.0:7070"
+api.public_url = "{url}"
+api.tls_certificate = "api.pem"
+api.tls_key = "api.key"
+api.trusted_proxies = ["127.0.0.1"]
+p2p.listen = "0.0.0.0:7071"
+keys.passphrase_file = "{passphrase}"
+storage.reserve_bytes = 0
+gateway.patient_systems = ["urn:example:mrn"]
+hl7v2.listen = "0.0.0.0:{mllp_port}"
+hl7v2.senders.admissions.certificate = "{sender}"
+hl7v2.senders.admissions.numbers.HOSP = "urn:example:mrn"
+"""
+NGINX = """
+pid nginx.pid;
+events {}
+http {
+    access_log off;
+    client_body_temp_path body;
+    proxy_temp_path proxy;
+    fastcgi_temp_path unused;
+    uwsgi_temp_path unused;
+    scgi_temp_path unused;
+    server {
+        listen 8443 ssl;
+        ssl_protocols TLSv1.3;
+        ssl_certificate api.pem;
+        ssl_certificate_key api.key;
+        location / {
+            proxy_pass https://127.0.0.1:7070;
+            proxy_http_version 1.1;
+            proxy_buffering off;
+            proxy_ssl_protocols TLSv1.3;
+            proxy_set_header Host $http_host;
+            proxy_set_header X-Forwarded-For $remote_addr;
+        }
+    }
+}
+"""
+T = TypeVar("T")
+log = logging.getLogger(__name__)
+
+
+def patiently(attempt: Callable[[], T]) -> T:
+    """Repeats `attempt` while it raises OSError, for at most `PATIENCE_S`."""
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return attempt()
+        except OSError as error:
+            if time.monotonic() > deadline:
+                raise
+            log.debug("waiting: %s", error)
+            time.sleep(1)
+
+
+class Host:
+    """A member's server, which has its own network namespace and wall clock."""
+
+    def __init__(self, home: Path, member: str) -> None:
+        self.home = home
+        self.member = member
+        self.name = f"node.{member}.example"
+        self.url = f"https://{self.name}:{8443 if member == PROXIED else 7070}"
+        self._clock = home / f"{member}.clock"
+        self._enter = ("ip", "netns", "exec", namespace_of(member))
+        self.set_clock(0)
+
+    def as_user(self, command: str) -> list[str]:
+        """Returns the arguments that run a shell command on this host as the ordinary user."""
+        environment = (
+            f"PATH={self.home.parent}/venv/bin:{os.defpath}:/usr/sbin",
+            f"HOME={self.home}",
+            f"SSL_CERT_FILE={self.home}/authority/api.pem",
+            f"MEDLOCK_PASSPHRASE_FILE={self.home}/passphrase",
+            f"LD_PRELOAD={FAKETIME}",
+            f"FAKETIME_TIMESTAMP_FILE={self._clock}",
+            "FAKETIME_CACHE_DURATION=1",
+            "FAKETIME_DONT_FAKE_MONOTONIC=1",
+        )
+        clean = ("env", "--ignore-environment", f"--chdir={self.home}", *environment)
+        return [*self._enter, *AS_USER, *clean, "bash", "-c", command]
+
+    def medlock(self, arguments: str, stdin: str = "") -> str:
+        """Returns the output of a command for this host's node. Raises OSError if it fails."""
+        if not arguments.startswith("wallet new"):
+            arguments += f" --api {self.url}"
+        command = self.as_user(f"medlock {arguments} --dir {self.member}")
+        done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise OSError(f"{self.member}: medlock {arguments}: {done.stdout}{done.stderr}")
+        return done.stdout.strip()
+
+    def administer(self, command: str) -> None:
+        """Runs a command as root in this host's network namespace."""
+        subprocess.run([*self._enter, *shlex.split(command)], check=True)
+
+    def start(self) -> None:
+        command = f"exec medlock run --dir {self.member} >> {self.member}.log 2>&1"
+        self.node = subprocess.Popen(self.as_user(command))
+
+    def set_clock(self, offset_s: int) -> None:
+        """Makes the wall clock of this host's processes jump within a second or two."""
+        draft = self._clock.with_suffix(".new")
+        draft.write_text(f"{offset_s:+}\n")
+        draft.replace(self._clock)
+
+
+class Consortium(Shell):
+    """The hosts, and a shell that runs each command on the host whose directory it names."""
+
+    def __init__(self, home: Path) -> None:
+        super().__init__(home, os.environ["PATH"], timeout_s=PATIENCE_S)
+        for name in ("authority", "sender"):
+            (home / name).mkdir(parents=True)
+        self.hosts = {member: Host(home, member) for member in NODES}
+        self.authority = certificate_for(home / "authority", "ca.example", owner="authority")
+        self.sender = certificate_for(home / "sender", "admissions.example")
+
+    def run(self, command: str) -> str:
+        named = re.search(r"--dir (\S+)", command)
+        return super().run(shlex.join(self.hosts[named[1] if named else NODES[0]].as_user(command)))
+
+    def found(self) -> None:
+        """Follows "Create a consortium", with the changes of "Production deployment"."""
+        names = self.folder / "hosts"
+        names.write_text("".join(f"{address(each)} {self.hosts[each].name}\n" for each in NODES))
+        subprocess.run(["mount", "--bind", names, "/etc/hosts"], check=True)
+        self._give_files_to_user()
+        self.run("umask 077; echo only for this campaign > passphrase")
+        keys, genesis, comparison, (_start_on_one_machine, *status), *_ = console_blocks(
+            self._guide()
+        )
+        self.check([*keys, *genesis, *comparison])
+        for host in self.hosts.values():
+            self._configure(host)
+        self._give_files_to_user()
+        for host in self.hosts.values():
+            host.start()
+        nginx = f"LD_PRELOAD= nginx -p $PWD -e nginx.log -c {PROXIED}/nginx.conf"
+        subprocess.run(self.hosts[PROXIED].as_user(nginx), check=True)
+        self.wait_until_ready()
+        self.check(status)
+
+    def wait_until_ready(self) -> None:
+        for host in self.hosts.values():
+            patiently(partial(host.medlock, "status --wait --timeout 15"))
+
+    def _guide(self) -> str:
+        text = (ROOT / "docs" / "operating.md").read_text("utf-8")
+        text = text.split("\n## Create a consortium\n")[1].split("\n## ")[0]
+        for member, listen in re.findall(r"--org (\S+) .* --p2p-listen (\S+)", text):
+            text = text.replace(listen, f"{self.hosts[member].name}:7071")
+        options = f"--passphrase-file {self.folder}/passphrase --p2p-listen 0.0.0.0:7071 --address"
+        text = re.sub(r"--api-listen \S+ --p2p-listen", options, text)
+        text = re.sub(
+            r"(status|list) --dir hospital-a", rf"\g<0> --api {self.hosts[NODES[0]].url}", text
+        )
+        text = re.sub(r"Warning: the passphrase .*\n", "", text)
+        text = re.sub(r"(?m)^wholesaler +wholesaler .*", r"\g<0>\nGS1 prefixes of …", text)
+        return text.replace("--role manufacturer", "--role manufacturer --gs1-prefix 9521141")
+
+    def _configure(self, host: Host) -> None:
+        directory = self.folder / host.member
+        certificate_for(directory, host.name, issuer=self.authority).key.chmod(0o600)
+        settings = SETTINGS.format(
+            url=host.url,
+            passphrase=self.folder / "passphrase",
+            mllp_port=MLLP_PORT,
+            sender=self.sender.certificate,
+        )
+        if host.member == PROXIED:
+            settings += f'gateway.database = "{databases.server().new_url()}"\n'
+            (directory / "nginx.conf").write_text(NGINX)
+        (directory / "node.toml").write_text(settings)
+
+    def _give_files_to_user(self) -> None:
+        subprocess.run(["chown", "--recursive", "nobody:", self.folder], check=True)

@@ -1,0 +1,47 @@
+"""What the campaign's clients were told, and the check that the consortium kept its word."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+PROTOCOLS = ("FHIR", "HL7 v2", "EPCIS")
+FAULTS = ("partition", "kill", "pause", "slow link", "clock jump")
+
+
+class Write(NamedTuple):
+    protocol: str
+    marker: str
+    """A text that occurs in this write and in no other."""
+
+
+class Read(NamedTuple):
+    reader: str
+    record: str
+
+
+@dataclass
+class History:
+    """The clients' threads only append to these lists, so they need no lock."""
+
+    acknowledged: list[Write] = field(default_factory=list)
+    served: list[Read] = field(default_factory=list)
+    faults: list[str] = field(default_factory=list)
+    unavailable: list[str] = field(default_factory=list)
+    """The cause of each failure that a fault excuses, such as a timeout."""
+    errors: list[str] = field(default_factory=list)
+    """The responses that no fault excuses."""
+
+    def violations(self, stored: list[Write], logged: list[Read]) -> Iterator[str]:
+        """Compares the history with the final records and access logs. A write without an
+        acknowledgment may be stored, and a read that was not served may be logged."""
+        copies = Counter(stored)
+        yield from (f"lost: {write}" for write in self.acknowledged if write not in copies)
+        yield from (f"doubled: {write}" for write, count in copies.items() if count > 1)
+        yield from (f"not logged: {read}" for read in Counter(self.served) - Counter(logged))
+        yield from (f"wrong response: {error}" for error in self.errors)
+        used = {write.protocol for write in self.acknowledged}
+        yield from (f"never acknowledged: {each}" for each in PROTOCOLS if each not in used)
+        yield from (f"never injected: {each}" for each in FAULTS if each not in self.faults)
+        if not self.served:
+            yield "never served: a read"

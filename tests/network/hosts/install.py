@@ -1,0 +1,51 @@
+"""Installs the wheel and runs the fault campaign on it. See `scripts/campaign hosts`.
+
+The campaign gets its own network, mounts and process IDs. It therefore changes nothing on this
+machine, and the kernel removes its processes and links however it ends.
+"""
+
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.network.faults.namespaces import unavailable
+from tests.network.hosts.consortium import FAKETIME
+from tests.network.transcript import NOT_IN_A_CLONE, ROOT
+from tests.support.programs import UV
+
+ISOLATED = ("unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child")
+
+
+def install(folder: Path) -> None:
+    """Builds the wheel from a copy of the repository, and installs it in `folder`/venv."""
+
+    def uv(*arguments: str | Path) -> None:
+        subprocess.run([UV, "--quiet", *arguments], cwd=folder, check=True)
+
+    shutil.copytree(ROOT, folder / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
+    uv("venv", "--python", sys.executable, "venv")
+    uv("build", "--python", "venv", "--wheel", "--out-dir", "dist", "clone")
+    (wheel,) = folder.glob("dist/*.whl")
+    options = ("--python", "venv", "--constraint", "clone/constraints.txt", "--compile-bytecode")
+    uv("pip", "install", *options, f"{wheel}[postgresql]")
+
+
+def main() -> None:
+    if (reason := unavailable()) is not None:
+        sys.exit(reason)
+    if FAKETIME is None or not all(map(shutil.which, ("nft", "nginx", "psql"))):
+        sys.exit("A program is missing: apt-get install libfaketime nftables nginx postgresql")
+    # Not in TMPDIR, because another user needs access.
+    folder = Path(tempfile.mkdtemp(prefix="medlock-hosts-", dir="/tmp"))
+    folder.chmod(0o755)
+    install(folder)
+    campaign = (sys.executable, "-m", "tests.network.hosts.campaign", str(folder), *sys.argv[1:])
+    if subprocess.run([*ISOLATED, *campaign], check=False).returncode != 0:
+        sys.exit(f"The nodes' directories and logs are in {folder}.")
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()
