@@ -84,7 +84,7 @@ class Clients:
             submission.state, submission.error = "rejected", str(problem)
             return
         try:
-            place = await self._committed(process, submission)
+            place = await backend.committed(submission.id, RECEIPT_TIMEOUT_S)
         except (InvalidMessage, Rejected, Busy) as error:
             submission.state, submission.error = "rejected", error.code
             return
@@ -92,20 +92,8 @@ class Clients:
             submission.state, submission.error = "unknown", str(problem)
             return
         if place is not None:
-            submission.state, submission.place, submission.error = "acknowledged", place, ""
+            submission.state, submission.place = "acknowledged", place
             self._acknowledged(submission, place)
-
-    @staticmethod
-    async def _committed(process: NodeProcess, submission: Submission) -> Place | None:
-        """Waits for the commit, even after the node has dropped the transaction. Another node or a
-        prepared block may still have it (ADR 0018), so that rejection is not final."""
-        while True:
-            try:
-                return await process.backend.committed(submission.id, RECEIPT_TIMEOUT_S)
-            except Busy as error:
-                if error.code != "mempool.dropped":
-                    raise
-                submission.state, submission.error = "rejected", error.code
 
     @staticmethod
     def _upload_large(process: NodeProcess, submission: Submission) -> tuple[bytes, ...]:
