@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
-from chain.transaction import ATTACHMENTS_MAX, TRANSACTION_BYTES_MAX
+from chain.transaction import ATTACHMENTS_MAX
 
 SUBMISSION_BYTES_MAX: Final = 4 << 20
 CONTENT_TYPE: Final = "application/msgpack"
@@ -31,7 +31,7 @@ class Submission(Record, frozen=True):
     were not uploaded in advance, in any order.
     """
 
-    transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
+    transaction: bytes  # Admission checks the size first, and its error names the limit.
     attachments: Annotated[tuple[bytes, ...], Meta(max_length=ATTACHMENTS_MAX)]
 
 

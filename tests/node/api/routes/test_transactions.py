@@ -1,10 +1,13 @@
 """Submitting transactions, waiting for the commit, and receipts."""
 
 import base64
+from io import BytesIO
 
 import pytest
 
 from chain.receipt import RECEIPT, verify_receipt
+from chain.transaction import TRANSACTION_BYTES_MAX
+from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from node.backend import Busy
 from node.blocks.receipts import ReceiptWriter
 from tests.node.api.conftest import Node
@@ -42,6 +45,16 @@ async def test_json_and_messagepack_submit_the_same_transaction(node: Node) -> N
     as_msgpack = await node.submit(built.raw, built.attachments)
     assert as_json.status == as_msgpack.status == 202
     assert as_json.document == as_msgpack.document == {"id": built.id.hex(), "status": "accepted"}
+
+
+@pytest.mark.parametrize("size", [TRANSACTION_BYTES_MAX + 1, 2 * TRANSACTION_BYTES_MAX])
+async def test_oversized_transaction_is_reported_as_too_large(node: Node, size: int) -> None:
+    body = BytesIO(SUBMISSION.encode(Submission(bytes(size), ())))
+    headers = {"Content-Type": CONTENT_TYPE}
+    reply = await node.ask(
+        "POST", "/v1/transactions", wallet=node.cast.clinician, data=body, headers=headers
+    )
+    assert (reply.status, reply.code) == (413, "transaction.too_large")
 
 
 async def test_a_transaction_goes_from_unknown_to_pending_to_committed(node: Node) -> None:
