@@ -294,6 +294,8 @@ def _with_own_id(action: Any, sender: Wallet) -> Any:
     tag_bytes = RECORD_TAG_BYTES if field == "record" else TAG_BYTES
     # The insider's wallet keeps its organization when it signs as a patient.
     owner = sender.author if sender.kind in STAFF_KINDS else sender.principal
+    if field == "access":
+        owner = sender.principal  # Only a gateway may use its organization's access IDs.
     return replace(action, **{field: owned(getattr(action, field), owner, tag_bytes)})
 
 
