@@ -1,6 +1,5 @@
 """`medlock inspect --deep` finds a flipped bit in each kind of file that a node stores."""
 
-import os
 import shutil
 from contextlib import closing
 from hashlib import sha256
@@ -17,6 +16,7 @@ from storage.disk import RealDisk
 from storage.integrity import create_over
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Terminal
+from tests.support.randomness import random_bytes
 
 OLD = b"old and never read at startup"
 DAMAGE = {
@@ -54,7 +54,7 @@ def add_old_entries(database: Path) -> None:
 
 def add_gateway(directory: Directory) -> None:
     passphrase = directory.passphrase(directory.load_config({}, {}).config)
-    with closing(open_vault(directory.path, passphrase, bytes(16), os.urandom)) as vault:
+    with closing(open_vault(directory.path, passphrase, bytes(16), random_bytes)) as vault:
         LocalLog(directory.path / "gateway", vault.derive(LOCAL_LOG_KEY)).close()
         with vault.database.writing() as rows:
             rows.run("INSERT INTO category_key VALUES (1, x'', x'', x'', 0, ?)", [OLD * 10_000])
