@@ -15,7 +15,7 @@ from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
-from ledger.records.custodians import check_heir
+from ledger.records.custodians import check_heir, dismiss_custodians
 from ledger.request import Request
 from ledger.schema.consortium import VOTE, OrganizationRemove, ProposalEntry
 from ledger.schema.custodians import KEY_HEIRS, Heir
@@ -82,6 +82,7 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRemove) -> No
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
     FORMER_MEMBER.put(state, owner, entry=left)
     ORGANIZATION.put(state, member, entry=replace(entry, node=None))
+    dismiss_custodians(request, member)
     # A permanent suspension lets every check for suspended organizations cover former members too,
     # without an additional read per transaction.
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, SuspensionEntry(now_ms))

@@ -52,10 +52,16 @@ def name_custodians(request: Request, action: CustodiansName) -> None:
             raise Rejected("custodians.unusable", field)
     if members and any(set(members) <= held for held in _held_keys(_heirs(state))):
         raise Rejected("custodians.same_holder", "members")
-    if (earlier := CUSTODIANS.get(state, request.member)) is not None:
-        _count(request, earlier.members, -1)
+    dismiss_custodians(request, request.member)
     _count(request, members, 1)
     CUSTODIANS.put(state, request.member, entry=CustodiansEntry(members, action.coverage))
+
+
+def dismiss_custodians(request: Request, member: str) -> None:
+    """Ends the naming of `member`'s custodians. They still serve the keys that are split."""
+    if (named := CUSTODIANS.get(request.state, member)) is not None:
+        _count(request, named.members, -1)
+        CUSTODIANS.put(request.state, member, entry=CustodiansEntry((), named.coverage))
 
 
 def split_key(request: Request, action: KeySplit) -> None:

@@ -7,7 +7,7 @@ from chain.block import OK, Result
 from ledger.access.patient_queries import is_erased
 from ledger.ids import restricted_category
 from ledger.schema.care import ErasureApprove
-from ledger.schema.custodians import CustodiansName
+from ledger.schema.custodians import CUSTODIAN_PAIR, CustodiansName
 from tests.ledger.consent_harness import (
     access,
     consent_of,
@@ -110,3 +110,11 @@ def test_no_member_inherits_both_shares() -> None:
     assert harness.submit("admin-w", naming()) == OK
     decide(harness, departure("out", B, A), ("admin-a", "admin-r", "admin-w"))
     assert harness.submit("admin-w", naming(B, A)).code == "custodians.same_holder"
+
+
+def test_former_members_naming_blocks_no_succession() -> None:
+    harness = Harness()
+    remove_validator(harness, W)
+    assert harness.submit("admin-w", naming(A, B)) == OK
+    agree(harness, departure("out", W), W)
+    assert list(CUSTODIAN_PAIR.scan(harness.state)) == []
