@@ -101,7 +101,8 @@ def grant_share(request: Request, action: ShareGrant) -> None:
     except Rejected as rejection:
         raise Rejected(rejection.code, f"grant.{rejection.field}") from None
     kept = granted_shares(state, state_key, reader, split)
-    if any(each.custodian == request.member for each in kept):
+    # A patient's own grant shows that the author has dealt with a change of the patient's keys.
+    if reader == patient or any(each.custodian == request.member for each in kept):
         raise Rejected("key.granted_already", "grant.access")
     if (earlier := state.read(state_key, KEY_GRANT)) is not None:
         for each in earlier.shares:

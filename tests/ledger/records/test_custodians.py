@@ -118,3 +118,10 @@ def test_former_members_naming_blocks_no_succession() -> None:
     assert harness.submit("admin-w", naming(A, B)) == OK
     agree(harness, departure("out", W), W)
     assert list(CUSTODIAN_PAIR.scan(harness.state)) == []
+
+
+def test_custodian_cannot_write_a_patients_own_key_grant(harness: Harness) -> None:
+    claim = access("own", actor="anna", purpose="PATRQT", basis="patient")
+    assert harness.submit("anna", claim) == OK
+    granted = harness.submit("gateway-w", share_grant(logged(harness, claim), W))
+    assert granted.code == "key.granted_already"
