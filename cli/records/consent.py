@@ -260,7 +260,7 @@ async def _standing_keys(
     given = {
         (each.category, each.author, each.epoch)
         async for each in session.api.items(endpoints.KEY_GRANTS, patient)
-        if each.reader == reader
+        if each.reader == reader and each.entry.sealed is not None
     }
     opener, keys = session.reader(), []
     async for each in session.api.items(endpoints.CATEGORIES, patient):
