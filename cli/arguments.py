@@ -4,6 +4,7 @@ Click validates them while parsing, so usage errors are reported before any pass
 """
 
 import functools
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -36,14 +37,52 @@ passphrase_option = click.option(
 )
 
 
+FOR_ANY_USER: Final = frozenset(
+    ("status", "peers", "why-stalled", "stop", "node reload", "config show", "config validate")
+)
+"""The commands that may use another user's node directory, because they write no file."""
+
+
+def _check_owner(directory: Directory) -> None:
+    context = click.get_current_context(silent=True)
+    if context is None or context.command_path.partition(" ")[2] not in FOR_ANY_USER:
+        directory.check_owner()
+
+
+def check_file_owner(path: Path) -> None:
+    """Raises `FileUnusable` if `path`, which the command may write, is in another user's node
+    directory."""
+    for directory in map(Directory, Path(os.path.realpath(path)).parents):
+        if os.access(directory.config_path, os.F_OK):
+            _check_owner(directory)
+
+
+def _own_directory(_context: click.Context, _option: click.Parameter, path: Path | None) -> object:
+    if path is not None:
+        _check_owner(Directory(path))
+    return path
+
+
+def own_file(_context: click.Context, _option: click.Parameter, path: Path | None) -> object:
+    """The callback of every parameter that names a file to write. See `check_file_owner`."""
+    if path is not None:
+        check_file_owner(path)
+    return path
+
+
 def path_option(*names: str, **settings: Any) -> Callable[[Command], Command]:
+    """Declares an option for a path. `--dir` rejects another user's directory."""
+    if "--dir" in names:
+        settings["callback"] = _own_directory
     return click.option(*names, type=click.Path(path_type=Path), **settings)
 
 
 node_directory = path_option(
     "--dir", "path", envvar="MEDLOCK_DIR", required=True, help="The node's directory."
 )
-output_option = click.option("-o", "--output", type=FILE, required=True, help="The file to write.")
+output_option = click.option(
+    "-o", "--output", type=FILE, callback=own_file, required=True, help="The file to write."
+)
 
 
 def require(

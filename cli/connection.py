@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, TypeVar
 import aiohttp
 import click
 
-from cli.arguments import Duration, passphrase_option, path_option
+from cli.arguments import Duration, check_file_owner, passphrase_option, path_option
 from cli.output import print_progress
 from client.api import Client
 from client.errors import WalletError
@@ -27,6 +27,7 @@ from node.operator.keys import ADMINISTRATOR_WALLET, SERVICE_WALLET, check_walle
 from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, is_testnet, load_testnet
 
 TIMEOUT_S_DEFAULT: Final = 30.0
+_LOOPBACK_FOR: Final = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}  # noqa: S104 - not bound here
 R = TypeVar("R")
 OwnWallet = Literal["service", "administrator"]
 OWN_WALLETS: Final = {"service": SERVICE_WALLET, "administrator": ADMINISTRATOR_WALLET}
@@ -65,7 +66,7 @@ class Address:
     """The URL of a node's API, with its TLS settings and timeout."""
 
     base: str
-    tls: ssl.SSLContext | None
+    tls: ssl.SSLContext | aiohttp.Fingerprint | None
     timeout_s: float
     public_url: str | None = None
     """The node's public URL, if not the one used to connect. Sign-in assertions must name it."""
@@ -232,6 +233,7 @@ def _unlock(
     """Finds and decrypts the wallet that `options` select. First tries the passphrase stored in the
     test network or the node directory, and otherwise asks the user for one."""
     path = _find_wallet(options, testnet, directory)
+    check_file_owner(path)
     if options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet):
         passphrase = (path.parent / PASSPHRASE).read_bytes().strip()
         return UnlockedWallet(load_wallet(path, passphrase), path, passphrase, demo=True)
@@ -344,7 +346,11 @@ def _config(directory: Directory) -> NodeConfig:
 def _address(options: ConnectionOptions, directory: Directory | None) -> Address:
     config = NodeConfig() if directory is None else _config(directory)
     if options.api is not None:
-        return Address(options.api, _trust(config, also_others=True), options.timeout_s)
+        if directory is not None and directory.running() is not None:
+            own = own_address(directory, config, options.timeout_s)
+            if own.base == options.api:
+                return own
+        return Address(options.api, _trust(config), options.timeout_s)
     assert directory is not None, "a node directory is required if no API address is given"
     if not directory.has_node():
         raise InvalidArgument(
@@ -360,22 +366,39 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
 
 
 def own_address(directory: Directory, config: NodeConfig, timeout_s: float) -> Address:
+    """Returns the address of the node in `directory`, which need not be running yet."""
     running = directory.running()
-    base = running.api if running else base_url(config)
-    return Address(base, _trust(config, also_others=False), timeout_s, config.api_public_url)
+    base = running.api if running and running.api else base_url(config)
+    tls = _OwnCertificate(directory) if base.startswith("https:") else None
+    return Address(base, tls, timeout_s, config.api_public_url)
+
+
+class _OwnCertificate(aiohttp.Fingerprint):
+    """Accepts only the certificate that a directory's node has loaded, whatever its names, issuer
+    and dates. Each connection looks it up, because the node may start or reload meanwhile."""
+
+    def __init__(self, directory: Directory) -> None:
+        super().__init__(bytes(32))  # This matches no certificate.
+        self._directory = directory
+
+    def check(self, transport: asyncio.Transport) -> None:
+        running = self._directory.running()
+        loaded = bytes.fromhex(running.fingerprint) if running else b""
+        aiohttp.Fingerprint(loaded or self.fingerprint).check(transport)
 
 
 def base_url(config: NodeConfig) -> str:
+    """Returns the URL at which a node's own machine reaches its API."""
     scheme = "https" if config.api_tls_certificate else "http"
-    return f"{scheme}://{config.api_listen}"
+    host, _, port = config.api_listen.rpartition(":")
+    return f"{scheme}://{_LOOPBACK_FOR.get(host, host)}:{port}"
 
 
-def _trust(config: NodeConfig, *, also_others: bool) -> ssl.SSLContext | None:
-    """Returns a TLS context that trusts the API certificate in a node's `config`, and the system's
-    certificate authorities too if `also_others`. Returns None if no certificate is configured."""
+def _trust(config: NodeConfig) -> ssl.SSLContext | None:
+    """Returns a TLS context that trusts the API certificate in a node's `config` and the system's
+    certificate authorities. Returns None if no certificate is configured."""
     if config.api_tls_certificate is None:
         return None
     context = ssl.create_default_context(cafile=str(config.api_tls_certificate))
-    if also_others:
-        context.load_default_certs()
+    context.load_default_certs()
     return context

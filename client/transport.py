@@ -147,7 +147,7 @@ class Transport:
         identity: tuple[bytes, SigningKey] | None = None,
         retry_policy: RetryPolicy | None = None,
         *,
-        tls: ssl.SSLContext | None = None,
+        tls: ssl.SSLContext | aiohttp.Fingerprint | None = None,
         public_url: str | None = None,
         now_s: Callable[[], float] = time.time,
         jitter: Callable[[], float] = random.random,
@@ -156,13 +156,14 @@ class Transport:
 
         `identity` is the principal ID and signing key to sign in with. `public_url` is the URL that
         the node advertises, if it differs from `base`. `now_s` returns the Unix time, and `jitter`
-        a random number in [0, 1) that varies the delay between retries.
+        a random number in [0, 1) that varies the delay between retries. If `tls` is a fingerprint,
+        the node with that certificate is trusted to advertise any URL.
         """
         self._base = _checked_base(base)
         self._session = session
         self._identity = identity
         self.retry_policy = retry_policy or RetryPolicy()
-        self._tls: ssl.SSLContext | bool = True if tls is None else tls
+        self._tls: ssl.SSLContext | aiohttp.Fingerprint | bool = True if tls is None else tls
         self._sign_in_base = _checked_base(public_url or base)
         self._now_s = now_s
         self._jitter = jitter
@@ -308,7 +309,7 @@ class Transport:
                     return await _read_response(
                         response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                     )
-        except aiohttp.ClientSSLError:
+        except (aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch):
             raise ApiError(
                 "api.tls",
                 "the node's certificate is not trusted, or the node does not use TLS",
@@ -392,7 +393,8 @@ class Transport:
                 pass
             case _:
                 raise unusable("the response contains no token endpoint")
-        if not _is_below(endpoint, self._sign_in_base + TOKEN_PATH):
+        is_pinned = isinstance(self._tls, aiohttp.Fingerprint)
+        if not is_pinned and not _is_below(endpoint, self._sign_in_base + TOKEN_PATH):
             raise ApiError(
                 "api.other_address",
                 "the node accepts sign-ins only at a different address",

@@ -26,8 +26,16 @@ groups:
           summary: "{{ $labels.instance }} is not ready: {{ $labels.reason }}."
           description: Run medlock status to see the cause and the fix.
 
+      - alert: MedlockQuorumAtRisk
+        expr: medlock_warnings{code="quorum.at_risk"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reports that the chain cannot tolerate another failure."
+          description: Run medlock status to see which validators are not voting. Stop no other one.
+
       - alert: MedlockWarning
-        expr: medlock_warnings > 0
+        expr: medlock_warnings{code!="quorum.at_risk"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -94,6 +94,16 @@ class Peers:
         ]
         return sum(status is not None and status.height <= height for status in statuses)
 
+    def is_voting(self, member: str, height: int, now: float) -> bool:
+        """Returns whether `member` is connected, and its heartbeat shows that it votes at `height`
+        or did so moments ago. A validator without its key sends no valid heartbeat."""
+        status = self._status.get(member) if member in self._connected else None
+        if status is None or status.phase in {"abstaining", "syncing"}:
+            return False
+        decided_at = self._decided_at.get(status.height)
+        is_recent = decided_at is not None and now - decided_at < 2 * self._timing.status_s
+        return status.height >= height or is_recent
+
     def count_ahead(self, validators: ValidatorSet, height: int) -> int:
         """Counts the validators that report having decided `height`."""
         statuses = [self._status.get(each) for each in validators.members]

@@ -165,6 +165,15 @@ class Replica:
         itself if it is a validator."""
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)
 
+    def validators_not_voting(self, now: float) -> list[str]:
+        """Returns the validators that are disconnected, behind, abstaining or without their key."""
+        votes = self.can_sign and self._phase != "abstaining" and not self._is_below_record
+        return [
+            each
+            for each in self.tip.validators.members
+            if not (votes if each == self.me else self._peers.is_voting(each, self.height, now))
+        ]
+
     def quorum_has_decided(self, height: int) -> bool:
         """Returns whether a quorum of validators reports having decided `height`."""
         validators = self.tip.validators

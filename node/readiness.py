@@ -169,6 +169,22 @@ class Health:
                 'restore a newer backup, or see "Recover from a loss" in docs/membership.md',
             )
 
+    def quorum_warnings(self) -> Iterator[NodeWarning]:
+        """Yields a warning if so many validators are not voting that no other one may fail."""
+        replica = self._replica()
+        validators = replica.tip.validators
+        absent = replica.validators_not_voting(self._clock.monotonic_s())
+        if replica.can_sign and not self._trusts_clock():
+            absent = sorted({*absent, replica.me})
+        spare = len(validators.members) - len(absent) - validators.quorum
+        if absent and spare <= 0:
+            effect = "too few validators vote" if spare else "one more failure would stop the chain"
+            yield NodeWarning(
+                "quorum.at_risk",
+                f"{effect}; not voting: {', '.join(absent)}",
+                "ask their operators to run medlock status, and stop no other validator",
+            )
+
     def measure(self) -> None:
         """Updates the health metrics, and logs each operator warning when it begins or ends."""
         found, warnings = self.reasons(), self.warnings()

@@ -12,7 +12,7 @@ import aiohttp
 import click
 from msgspec.structs import replace
 
-from cli.arguments import FILE, passphrase_option
+from cli.arguments import FILE, own_file, passphrase_option
 from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
 from client.transport import Transport
@@ -37,7 +37,7 @@ from node.operator.errors import InvalidArgument, VerificationFailed
 
 @click.command()
 @click.argument("link")
-@click.argument("file", type=FILE)
+@click.argument("file", type=FILE, callback=own_file)
 @click.option("--yes", is_flag=True, help="Sign without asking for confirmation.")
 @passphrase_option
 @json_option

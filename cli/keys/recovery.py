@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from cli.arguments import FILE, PRINCIPAL_ID, passphrase_option
+from cli.arguments import FILE, PRINCIPAL_ID, own_file, passphrase_option
 from cli.connection import ConnectionOptions, directory_option, unlock_wallet
 from cli.keys.identity import propose_keys
 from cli.keys.invitations import fingerprint_option
@@ -51,7 +51,7 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 
 
 @recovery.command()
-@click.argument("file", type=FILE)
+@click.argument("file", type=FILE, callback=own_file)
 @passphrase_option
 @json_option
 def restore(*, file: Path, passphrase_fd: int | None) -> None:

@@ -12,7 +12,7 @@ import msgspec
 
 from chain.document import to_document
 from chain.types import PrincipalKind
-from cli.arguments import PRINCIPAL_ID, hex_id, output_option, passphrase_option
+from cli.arguments import PRINCIPAL_ID, hex_id, output_option, own_file, passphrase_option
 from cli.connection import (
     ConnectionOptions,
     connection_options,
@@ -64,7 +64,7 @@ wallet = click.Group("wallet", [cosign])
 
 
 @wallet.command()
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("file", type=click.Path(path_type=Path), callback=own_file)
 @click.option(
     "--kind",
     type=click.Choice(get_args(PrincipalKind)),

@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from chain.keys import SigningKey
-from cli.arguments import EXISTING_FILE, FILE, node_directory, path_option
+from cli.arguments import EXISTING_FILE, FILE, node_directory, own_file, path_option
 from cli.connection import OWN_WALLETS, Address, timeout_option
 from cli.output import format_time, json_option, lines, print_document, print_progress
 from client import endpoints
@@ -47,7 +47,7 @@ backup = click.Group("backup", callback=forbid_core_dumps)
 
 
 @backup.command()
-@click.argument("file", type=FILE)
+@click.argument("file", type=FILE, callback=own_file)
 @node_directory
 @_passphrase_file
 @json_option

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import signal
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +13,7 @@ import click
 from cli.arguments import node_directory
 from cli.connection import base_url
 from cli.error_mapping import explain
-from cli.output import json_option, print_document
+from cli.output import discard_buffer, json_option, print_document
 from client.wallets.passphrase import forbid_core_dumps
 from node.operator import logs, signals
 from node.operator.config import NodeConfig
@@ -71,6 +72,9 @@ def run(path: Path, **flags: str | None) -> None:
                 extra={"code": explained.code, "number": explained.number},
             )
             raise
+        finally:
+            if not logs.stderr_queue().drain(signals.LOG_S):
+                discard_buffer(sys.stderr)  # Printing an error would block too.
 
 
 @click.command()

@@ -14,7 +14,7 @@ from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.validators import ValidatorSet
-from cli.arguments import EXISTING_FILE
+from cli.arguments import EXISTING_FILE, own_file
 from cli.connection import ConnectionOptions, base_url, connection_options, resolve
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
 from client.errors import ApiError
@@ -37,7 +37,7 @@ _yes = click.option("--yes", is_flag=True, help="Skip the confirmation.")
 
 
 @quorum.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path), callback=own_file)
 @click.option("--gone", multiple=True, help="Start a new statement that declares this member gone.")
 @_yes
 @_administrator_options

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from cli.arguments import EXISTING_FILE, directory_instead, genesis_file
+from cli.arguments import EXISTING_FILE, directory_instead, genesis_file, own_file
 from cli.output import json_option, print_document
 from node.operator.config import public_url
 from node.operator.directory import read_genesis
@@ -13,7 +13,7 @@ from web.files import static_site
 
 
 @click.command("web-app")
-@click.argument("output", type=click.Path(path_type=Path))
+@click.argument("output", type=click.Path(path_type=Path), callback=own_file)
 @click.option(
     "--node", "nodes", type=public_url, multiple=True, required=True, help="API URL. Repeatable."
 )

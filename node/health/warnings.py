@@ -15,6 +15,7 @@ WarningCode = Literal[
     "peer.other_version",
     "chain.other_history",
     "chain.ahead",
+    "quorum.at_risk",
     "validator.equivocated",
     "validator.missing_key",
     "validator.own_content",

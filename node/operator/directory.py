@@ -6,7 +6,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -56,10 +56,12 @@ checks for a running node holds the lock briefly."""
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """The process that has locked a node directory. `api` is the base URL of its HTTP API."""
+    """The process that has locked a node directory. `api` is the base URL of its HTTP API, and
+    `fingerprint` is the SHA-256 hash, in hex, of the TLS certificate that the API presents."""
 
     pid: int
     api: str
+    fingerprint: str = ""
 
 
 class Directory:
@@ -181,11 +183,36 @@ class Directory:
         try:
             self._acquire(descriptor)
             os.ftruncate(descriptor, 0)
-            os.pwrite(descriptor, json.dumps({"pid": os.getpid(), "api": api}).encode(), 0)
+            os.pwrite(descriptor, json.dumps(asdict(Running(os.getpid(), api))).encode(), 0)
             yield
             os.ftruncate(descriptor, 0)
         finally:
             os.close(descriptor)
+
+    def record_certificate(self, fingerprint: str) -> None:
+        """Adds the API certificate's fingerprint to the lock file, which this process must have
+        locked. The certificate's own file cannot tell, since it may be renewed before a reload."""
+        try:
+            with self.lock_path.open("r+b") as file:
+                holder = _holder(file.fileno())
+                assert holder is not None, "the directory must be locked"
+                file.write(json.dumps(asdict(replace(holder, fingerprint=fingerprint))).encode())
+        except OSError as error:
+            raise file_error(self.lock_path, error) from None
+
+    def check_owner(self) -> None:
+        """Raises `FileUnusable` if the directory or its keys belong to another user, whose node
+        could not open the files that this process creates. Root can open them all."""
+        for path in (self.path, self.keys_path):
+            if path.exists() and (owner := path.stat().st_uid) not in {0, os.geteuid()}:
+                user = f"'#{owner}'"
+                with contextlib.suppress(KeyError):  # A container's user may have no name.
+                    user = path.owner()
+                raise FileUnusable(
+                    f"{path} belongs to another user, {user}",
+                    why="the node could not open the files that this command may write",
+                    fix=f"run the command as that user: sudo -u {user} medlock ...",
+                )
 
     def running(self) -> Running | None:
         """Returns the process that has locked the directory, if any."""
@@ -232,7 +259,7 @@ def _holder(descriptor: int) -> Running | None:
     has not been written yet."""
     try:
         held = json.loads(os.pread(descriptor, 4_096, 0))
-        return Running(int(held["pid"]), str(held["api"]))
+        return Running(int(held["pid"]), str(held["api"]), str(held["fingerprint"]))
     except (ValueError, KeyError, TypeError):
         return None
 

@@ -5,10 +5,14 @@ size. Third-party exceptions show only their type and location, as their message
 """
 
 import datetime as dt
+import functools
 import json
 import logging
 import logging.handlers
-import sys
+import os
+import queue
+import signal
+import threading
 import traceback
 from pathlib import Path
 from types import TracebackType
@@ -22,6 +26,9 @@ LOG_FILE_BYTES_MAX: Final = 16 << 20
 LOG_FILES_MAX: Final = 5
 STRING_CHARACTERS_MAX: Final = 200
 FRAMES_MAX: Final = 20
+WAITING_LINES_MAX: Final = 4_096
+"""How many lines may wait for the reader of stderr. Further lines are dropped."""
+_STDERR: Final = 2
 _SAFE_EXCEPTIONS: Final = (InvalidMessage, Rejected, OperatorError, AssertionError, OSError)
 """Exceptions whose messages never quote input: Medlock's own and the operating system's."""
 _STANDARD: Final = frozenset(
@@ -89,6 +96,56 @@ class TextLines(logging.Formatter):
         return f"{line}\n{record.exc_text}" if record.exc_text else line
 
 
+class StderrQueue:
+    """Writes lines to stderr from a thread, so that a stuck log collector blocks nothing else.
+    `dropped` counts the lines that did not fit into the queue or could not be written."""
+
+    def __init__(self) -> None:
+        self.dropped = 0
+        self._lines = queue.Queue[str](WAITING_LINES_MAX)
+        # The thread inherits this mask. If it received SIGTERM, the node would not stop cleanly.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        threading.Thread(target=self._write, name="log", daemon=True).start()
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def put(self, line: str) -> None:
+        try:
+            self._lines.put_nowait(line)
+        except queue.Full:
+            self.dropped += 1
+
+    def drain(self, timeout_s: float) -> bool:
+        """Waits until no line is left to write. Returns False if `timeout_s` passes first."""
+        lines = self._lines
+        with lines.all_tasks_done:
+            return lines.all_tasks_done.wait_for(lambda: not lines.unfinished_tasks, timeout_s)
+
+    def _write(self) -> None:
+        while True:
+            rest = f"{self._lines.get()}\n".encode(errors="backslashreplace")
+            try:
+                # `sys.stderr` would hold a lock that Python needs in order to exit.
+                while rest:
+                    rest = rest[os.write(_STDERR, rest) :]
+            except OSError:
+                self.dropped += 1
+            self._lines.task_done()
+
+
+@functools.cache
+def stderr_queue() -> StderrQueue:
+    """Returns the process's only queue for stderr, which outlasts reloads."""
+    return StderrQueue()
+
+
+class _StderrHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            stderr_queue().put(self.format(record))
+        except (TypeError, ValueError, KeyError):  # The arguments do not match the message.
+            stderr_queue().put(f"cannot format the log line of {record.filename}:{record.lineno}")
+
+
 def configure(config: NodeConfig, log_path: Path) -> None:
     """Sends all logging to stderr or to a file in the directory `log_path`, as `config` says."""
     install(open_sink(config, log_path), config.log_level)
@@ -105,7 +162,7 @@ def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
             encoding="utf-8",
         )
     else:
-        sink = logging.StreamHandler(sys.stderr)
+        sink = _StderrHandler()
     sink.addFilter(RedactingFilter())
     sink.setFormatter(JsonLines() if config.log_format == "json" else TextLines())
     return sink

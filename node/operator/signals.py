@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Final
 
 from node.operator.errors import StopTimeout
+from node.operator.logs import stderr_queue
 
 _LOG: Final = logging.getLogger("medlock.daemon")
 STOP_S: Final = 9.0
@@ -79,6 +80,7 @@ def limit_stop() -> None:
             STOP_S,
             extra={"code": StopTimeout.code, "number": StopTimeout.number},
         )
+        stderr_queue().drain(LOG_S / 2)
         os._exit(StopTimeout.kind.exit_code)
 
     timer = threading.Timer(STOP_S, end)

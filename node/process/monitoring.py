@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 from aiohttp import hdrs, web
 from prometheus_client import CONTENT_TYPE_LATEST, ProcessCollector, generate_latest
-from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from node.api.server.connection_limits import LimitedConnection
@@ -22,6 +22,7 @@ from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
 from node.operator.last_backup import last_backup
+from node.operator.logs import stderr_queue
 from node.process.disk_space import disk_capacity
 
 CONNECTIONS_MAX: Final = 8
@@ -29,14 +30,14 @@ TOKEN_BYTES_MIN: Final = 16
 
 
 class MachineCollector(Collector):
-    """A Prometheus collector, run in a thread, for disk space, TLS expiry and backup time."""
+    """A Prometheus collector, run in a thread, for disk space, TLS expiry, backups and the log."""
 
     def __init__(self, directory: Directory, config: NodeConfig, api: Runner) -> None:
         self._directory = directory
         self._quota_bytes = config.storage_quota_bytes
         self._api = api
 
-    def collect(self) -> Iterator[GaugeMetricFamily]:
+    def collect(self) -> Iterator[Metric]:
         total, free = disk_capacity(self._directory.path, self._quota_bytes)
         yield GaugeMetricFamily("medlock_disk_size_bytes", "Size of the node's disk", total)
         yield GaugeMetricFamily("medlock_disk_free_bytes", "Free space on the node's disk", free)
@@ -50,6 +51,11 @@ class MachineCollector(Collector):
             "medlock_last_backup_timestamp_seconds",
             "Time of the last backup, or 0 if there is none",
             0 if backup is None else backup.time_ms / 1_000,
+        )
+        yield CounterMetricFamily(
+            "medlock_log_dropped_lines_total",
+            "Log lines that were lost because nothing read them from stderr",
+            stderr_queue().dropped,
         )
 
 

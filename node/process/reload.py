@@ -68,7 +68,8 @@ class Reloader:
     ) -> None:
         """`config` is the configuration in use, and `reread` loads it again from disk. A reload
         also validates the `registered` sign-in keys and gives the HTTP server `runner` its current
-        TLS certificate. It passes the configured peer addresses, by member ID, to `readdress`."""
+        TLS certificate. It passes the configured peer addresses, by member ID, to `readdress`.
+        The certificate in use is recorded in `directory`, now and at each reload."""
         self._directory = directory
         self._config = config
         self._reread = reread
@@ -76,6 +77,8 @@ class Reloader:
         self._runner = runner
         self._readdress = readdress
         self._count = 0
+        if runner.certificate is not None:
+            directory.record_certificate(runner.certificate.fingerprint)
 
     async def run(self, wanted: asyncio.Event) -> None:
         """Reloads each time that `wanted` is set, until canceled."""
@@ -129,6 +132,7 @@ class Reloader:
         if (tls_files(old) is None) != (prepared.certificate is None):
             changed -= _TLS  # TLS cannot be switched on or off for an open port
         elif prepared.certificate is not None:
+            self._directory.record_certificate(prepared.certificate.fingerprint)
             self._runner.renew(prepared.certificate)
         self._readdress(new.peers)
         logs.install(prepared.sink, new.log_level)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 import shutil
 import threading
@@ -16,6 +17,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from chain.document import to_document
+from cli.arguments import FOR_ANY_USER, own_file
 from cli.main import main
 from client.wallets.wallet import Wallet, card, load_wallet, save_wallet
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
@@ -330,3 +332,29 @@ def test_member_without_a_node_must_pass_api(operator: Operator) -> None:
 def test_proofs_are_verified_against_the_directorys_genesis(operator: Operator, group: str) -> None:
     assert operator.run(f"{group} verify", "--dir", operator.path).error["number"] == "E050"
     assert "--genesis" in operator.run(f"{group} verify").error["fix"]
+
+
+@pytest.mark.long
+def test_no_command_writes_to_another_users_directory(operator: Operator) -> None:
+    if os.geteuid() != 0:
+        pytest.skip("only root can give a directory to another user")
+    paths = [operator.path, *operator.path.rglob("*")]
+    for path in paths:
+        shutil.chown(path, "nobody")
+    before = [path.stat().st_mtime_ns for path in paths]
+    for command in (
+        *(f"{name} --dir node" for name in set(COMMANDS) - WITHOUT_DIRECTORY - FOR_ANY_USER),
+        f"principal list --api {operator.fake_node.url} --as node/keys/service.wallet",
+        "genesis create node/card.json -o node/other.json",
+    ):
+        assert "sudo -u nobody" in operator.terminal.run(*command.split()).err, command
+    for name in FOR_ANY_USER:
+        assert "sudo" not in operator.run(name, "--dir", "node").err
+    assert [path.stat().st_mtime_ns for path in paths] == before
+
+
+def test_every_output_option_but_the_simulators_checks_the_owner() -> None:
+    outputs = {name: it for name in COMMANDS for it in COMMANDS[name].params if "-o" in it.opts}
+    assert [name for name, option in outputs.items() if option.callback is not own_file] == [
+        "simulate"
+    ]

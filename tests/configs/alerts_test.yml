@@ -33,6 +33,15 @@ tests:
       - expr: *firing
         eval_time: 100m
         exp_samples: [{ labels: '{alertname="MedlockNotReady"}', value: 1 }]
+  # Silent while another validator restarts.
+  - interval: 1m
+    input_series:
+      - { series: 'medlock_warnings{code="quorum.at_risk"}', values: 0x28 1x2 0x28 1x60 }
+    promql_expr_test:
+      - *silent
+      - expr: *firing
+        eval_time: 100m
+        exp_samples: [{ labels: '{alertname="MedlockQuorumAtRisk"}', value: 1 }]
   # Silent for a brief warning.
   - interval: 1m
     input_series:

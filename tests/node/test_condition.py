@@ -308,3 +308,14 @@ async def test_every_reason_and_warning_is_a_metric_label(
             with monkeypatch.context() as patch:
                 patch.setattr(health, "_facts", lambda facts=facts: facts)
                 assert raised("medlock_not_ready", "reason", CODES) == {code}
+
+
+async def test_nodes_warn_while_one_more_failure_would_stop_the_chain(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as four:
+        warnings = four.nodes["hospital-a"].backend.health.quorum_warnings
+        await async_until(lambda: not list(warnings()))
+        await four.stop("wholesaler")
+        (warning,) = await async_until(lambda: list(warnings()))
+        assert warning.cause == "one more failure would stop the chain; not voting: wholesaler"
+        four.start("wholesaler")
+        await async_until(lambda: not list(warnings()))

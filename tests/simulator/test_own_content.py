@@ -163,6 +163,12 @@ def test_founder_with_only_its_own_content_syncs_but_never_votes(network: Networ
     simulation.until(lambda: simulation.height("d") == simulation.height("a"))
     assert not process.node.engine.replica.can_sign
     assert [each.code for each in process.node.health.warnings()] == ["validator.own_content"]
+    simulation.advance(10)
+    for name in "ad":
+        running = simulation.machines[name].process
+        assert running is not None
+        (warning,) = running.node.health.quorum_warnings()
+        assert warning.cause.endswith("not voting: d")
 
     simulation.membership.remove("d", forced=True)
     simulation.until(lambda: "d" not in simulation.validators.current.members)

@@ -1,4 +1,4 @@
-"""Self-signed TLS certificates for tests."""
+"""TLS certificates for tests, self-signed or from a private certificate authority."""
 
 import datetime as dt
 from ipaddress import ip_address
@@ -58,3 +58,20 @@ def certificate_for(
         )
     )
     return files
+
+
+class Authority:
+    """A private certificate authority in the new folder `path`. Clients trust the file `root`."""
+
+    def __init__(self, path: Path) -> None:
+        (path / "issuing").mkdir(parents=True)
+        root = certificate_for(path, "root.example", owner="root")
+        self._issuer = certificate_for(path / "issuing", "ca.example", owner="issuing", issuer=root)
+        self.root = root.certificate
+
+    def issue(self, directory: Path, *names: str, days: tuple[int, int] = (-1, 1)) -> TlsFiles:
+        """Writes `api.key`, and `api.pem` with the certificate and that of its issuer."""
+        files = certificate_for(directory, *names, days=days, issuer=self._issuer)
+        with files.certificate.open("ab") as chain:
+            chain.write(self._issuer.certificate.read_bytes())
+        return files

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from aiohttp import web
 from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
 
 from node.api.server.connection_limits import ConnectionLimiter, Slot
 from node.api.server.dispatch import API
@@ -51,11 +52,12 @@ class TlsFiles:
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """A loaded TLS certificate with its key. `names` are the hosts for which it is valid, and
-    `expires_s` is the Unix time at which it expires."""
+    `expires_s` is the Unix time at which it expires. `fingerprint` is its SHA-256 hash in hex."""
 
     context: ssl.SSLContext
     names: Sequence[str]
     expires_s: float
+    fingerprint: str
 
 
 class Runner:
@@ -262,7 +264,8 @@ def load_certificate(tls: TlsFiles) -> Certificate:
             fix="use PEM files, and the key that belongs to the certificate",
         ) from None
     _check_dates(leaf)
-    return Certificate(context, _names(leaf), leaf.not_valid_after_utc.timestamp())
+    fingerprint = leaf.fingerprint(SHA256()).hex()
+    return Certificate(context, _names(leaf), leaf.not_valid_after_utc.timestamp(), fingerprint)
 
 
 def _check_dates(certificate: x509.Certificate) -> None:

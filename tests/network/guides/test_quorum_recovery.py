@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -10,10 +11,13 @@ from typing import Any
 
 import pytest
 
+from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.transcript import Command, Shell
-from tests.network.transcript import runbook
+from tests.network.reconfigured import write
+from tests.network.transcript import ROOT, runbook
 from tests.support import zygote
+from tests.support.certificates import Authority
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -36,7 +40,9 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 def medlock(shell: Shell, command: str) -> Any:
     """Runs a command that must succeed, and returns its JSON output."""
-    printed = shell.run(f"medlock {command} --json 2> errors || cat errors")
+    # A fork of the zygote has already loaded its authorities, and would ignore SSL_CERT_FILE.
+    program = f"PYTHONPATH={ROOT} {sys.executable} -m medlock" if "--ask" in command else "medlock"
+    printed = shell.run(f"{program} {command} --json 2> errors || cat errors")
     document = json.loads(printed)
     assert "error" not in document, printed
     return document
@@ -89,11 +95,17 @@ def decide(shell: Shell, subject: str, voters: tuple[str, ...], options: str = "
 def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -> None:
     compare, create, countersign, install, finish = runbook("Recover from a lost quorum")
     ports, api = iter(free_ports(12)), {}
+    authority = Authority(shell.folder / "authority")
+    shell.variables["SSL_CERT_FILE"] = str(authority.root)
 
     def init(org: str, options: str = "") -> Any:
-        api[org] = f"127.0.0.1:{next(ports)}"
-        listen = f"--api-listen {api[org]} --p2p-listen 127.0.0.1:{next(ports)}"
-        return medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
+        port, listen = next(ports), f"--p2p-listen 127.0.0.1:{next(ports)}"
+        made = medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
+        authority.issue(shell.folder / org, f"node.{org}.example", "localhost")
+        settings = f'listen = "0.0.0.0:{port}"\ntls_certificate = "api.pem"\ntls_key = "api.key"'
+        write(Directory(shell.folder / org), "api", settings)
+        api[org] = f"https://localhost:{port}"
+        return made
 
     founders = (*SURVIVORS, *GONE)
     for org in founders:
@@ -143,12 +155,14 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
             medlock(shell, f"quorum install checkpoint.json --dir {org} --yes")
         start(shell, org)
         medlock(shell, f"status --dir {org} --wait --timeout 90")
-        decide(shell, f"validator admit {org}", validators, f"--ask http://{api[org]}")
+        decide(shell, f"validator admit {org}", validators, f"--ask {api[org]}")
         validators += (org,)
 
     # Without one survivor, a block needs the votes of both new validators.
     await_status(shell, NEW[1], ", ".join(validators))
+    until(lambda: "quorum.at_risk" not in shell.run(f"medlock status --dir {A}"))
     medlock(shell, f"stop --dir {B}")
+    await_status(shell, A, f"one more failure would stop the chain; not voting: {B}")
     decide(shell, "parameters propose term_blocks=600", (A, *NEW))
     inspected = medlock(shell, f"inspect --deep --dir {B}")
     assert inspected["checkpoint"]["height"] in inspected["chain"]["validator_changes"][1:]

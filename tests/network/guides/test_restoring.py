@@ -147,6 +147,10 @@ def drill(tmp_path: Path) -> Iterator[Drill]:
 
 
 async def replace_a_lost_disk(drill: Drill) -> None:
+    async def all_vote() -> bool:
+        return "quorum.at_risk" not in await drill.warnings()
+
+    await async_until(all_vote)
     assert await drill.warnings() == [], "a test network needs no backup"
     drill.play(runbook("Make a backup"))
     assert await drill.warnings() == []

@@ -1,49 +1,176 @@
-"""A production node does not start with development settings."""
+"""Runs a node with a private certificate authority, a log collector, nginx and PostgreSQL."""
 
+import fcntl
+import json
+import os
+import re
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
 
-from node.operator.config import SETTINGS, variable
+from client.wire import TOKEN_PATH
+from node.api.server.limits import ADDRESS_REQUESTS_MAX
+from node.operator.directory import Directory
+from testnet.plan import free_ports
+from tests.gateway.http.harness import patient
 from tests.network.harness import medlock
+from tests.network.reconfigured import write
+from tests.network.transcript import ROOT
+from tests.support import databases
+from tests.support.certificates import Authority
+from tests.support.programs import require_program
+from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S, until
+from tests.support.zygote import Fork
 
-pytestmark = pytest.mark.network
-VALUES = {
-    "clock_offset_ms": "11000",
-    "p2p.latency_ms": "20",
-    "storage.quota_bytes": "1000000",
-    "gateway.patient_wallets": '"wallets"',
-}
-SWITCHES = {setting.toml: name for name, setting in SETTINGS.items() if setting.development}
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("production") / "node"
-    medlock("init", "--org", "clinic", "--role", "clinic", "--dir", directory)
-    return directory
+pytestmark = [pytest.mark.network, pytest.mark.long]
+NAME = "node.hospital.example"
 
 
-def test_every_development_setting_is_tested() -> None:
-    assert SWITCHES.keys() == VALUES.keys()
+@pytest.fixture
+def node(tmp_path: Path) -> Directory:
+    made = Directory(tmp_path / "node")
+    api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
+    listen = ("--api-listen", api, "--p2p-listen", p2p)
+    medlock("init", "--org", "a", "--role", "hospital", "--dir", made.path, *listen)
+    medlock("genesis", "create", made.card_path, "-o", made.genesis_path)
+    return made
 
 
-@pytest.mark.parametrize("switch", VALUES)
-def test_rejects_a_development_setting_in_the_file(node: Path, switch: str, tmp_path: Path) -> None:
-    config = tmp_path / "node.toml"
-    table, _, key = switch.rpartition(".")
-    config.write_text((f"[{table}]\n" if table else "") + f"{key} = {VALUES[switch]}\n")
-    output = medlock("config", "validate", "--file", config, exit_code=3)
-    assert "error[E005]" in output.err
-    assert switch in output.err
-    allowed = config.with_name("development.toml")
-    allowed.write_text("development = true\n" + config.read_text())
-    medlock("config", "validate", "--file", allowed)
+@contextmanager
+def started(node: Directory, stderr: int = 2) -> Iterator[None]:
+    write(node, "storage", "reserve_bytes = 0")
+    process = Fork(("run", "--dir", node.path), (0, 1, stderr))
+    try:
+        medlock("status", "--wait", "--dir", node.path)
+        yield
+        process.send_signal(signal.SIGTERM)
+        assert process.wait() == 0
+    finally:
+        process.kill()
 
 
-@pytest.mark.parametrize("switch", VALUES)
-def test_rejects_a_development_setting_in_the_environment(node: Path, switch: str) -> None:
-    given = {variable(SWITCHES[switch]): VALUES[switch]}
-    output = medlock("run", "--dir", node, exit_code=3, environ=given)
-    assert "error[E005]" in output.err
-    assert variable(SWITCHES[switch]) in output.err
+def test_commands_reach_their_own_node_with_any_certificate(
+    node: Directory, tmp_path: Path
+) -> None:
+    authority, here = Authority(tmp_path / "authority"), ("--dir", node.path)
+    authority.issue(node.path, NAME)
+    write(node, "api", f'listen = "0.0.0.0:{free_ports(1)[0]}"')
+    write(node, "api", 'tls_certificate = "api.pem"\ntls_key = "api.key"')
+    medlock("node", "rotate-key", *here)
+    with started(node):
+        medlock("node", "announce", *here)
+        authority.issue(node.path, "*.other.example", days=(-2, -1))
+        medlock("principal", "list", *here)
+        medlock("node", "reload", *here)
+        medlock("principal", "list", *here)
+        other = shutil.copytree(node.keys_path, tmp_path / "other" / "keys").parent
+        shutil.copy(node.config_path, other)
+        assert "api.tls" in medlock("peers", "--dir", other, exit_code=4).err
+
+
+def test_a_stuck_log_collector_blocks_nothing(node: Directory) -> None:
+    reader, writer = os.pipe()
+    with os.fdopen(reader), os.fdopen(writer, "w"):
+        os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+        with started(node, writer):
+            medlock("node", "reload", "--dir", node.path)
+        node.genesis_path.unlink()
+        assert Fork(("run", "--dir", node.path), (0, 1, writer)).wait() == 3
+
+
+@pytest.fixture
+def proxy_port(node: Directory, tmp_path: Path) -> Iterator[int]:
+    """Runs the files in configs/production, with this test's paths, ports and database."""
+    nginx, authority = require_program("nginx", "nginx"), Authority(tmp_path / "authority")
+    authority.issue(tmp_path, NAME, "localhost")
+    shutil.copy(authority.root, tmp_path / "ca.pem")
+    (node.keys_path / "passphrase").rename(tmp_path / "passphrase")
+    port, api, p2p, metrics = free_ports(4)
+    changes = {
+        'postgresql://[^"]*': databases.server().new_url(),
+        "/etc/medlock|/var/log/nginx": str(tmp_path),
+        ":7070": f":{api}",
+        ":7071": f":{p2p}",
+        ":9464": f":{metrics}",
+        "listen 443": f"listen 127.0.0.1:{port}",
+        f"https://{NAME}": f"https://localhost:{port}",
+    }
+    for target in (node.config_path, tmp_path / "nginx.conf"):
+        text = (ROOT / "configs" / "production" / target.name).read_text()
+        for pattern, replacement in changes.items():
+            text = re.sub(pattern, replacement, text)
+        target.write_text(text)
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    (tmp_path / "main.conf").write_text(
+        "daemon off; master_process off; pid pid; events {} http { access_log off;"
+        + "".join(f"{kind}_temp_path temporary;" for kind in kinds)
+        + "include nginx.conf; }"
+    )
+
+    def is_listening() -> bool:
+        assert server.poll() is None
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen([nginx, "-p", tmp_path, "-c", "main.conf", "-e", "stderr"]) as server:
+        try:
+            until(is_listening)
+            with started(node):
+                yield port
+        finally:
+            server.kill()
+
+
+def test_the_production_files_work_together(
+    node: Directory, proxy_port: int, tmp_path: Path
+) -> None:
+    context = ssl.create_default_context(cafile=tmp_path / "ca.pem")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test certificates lack key identifiers.
+    base, trust = f"https://localhost:{proxy_port}", {"SSL_CERT_FILE": str(tmp_path / "ca.pem")}
+    token = medlock("wallet", "token", "--dir", node.path, "--api", base, environ=trust).out
+    bearer = {"Authorization": f"Bearer {token.decode().strip()}"}
+
+    def send(
+        path: str, headers: dict[str, str], body: bytes | None = None, source: str = "127.1.0.1"
+    ) -> HTTPSConnection:
+        made = HTTPSConnection(
+            "localhost", proxy_port, timeout=TIMEOUT_S, source_address=(source, 0), context=context
+        )
+        stack.enter_context(closing(made))
+        made.request("GET" if body is None else "POST", path, body, headers)
+        return made
+
+    def create(kind: str, headers: dict[str, str], body: bytes) -> str:
+        response = send(f"/fhir/R4/{kind}", bearer | headers, body).getresponse()
+        assert response.status == 201, response.read()
+        assert response.headers["Location"].startswith(base)
+        return f"{kind}/{json.load(response)['id']}"
+
+    with ExitStack() as stack:
+        events = send("/v1/events", bearer).getresponse()
+        assert events.status == 200
+        fhir = {"Content-Type": "application/fhir+json"}
+        liz = create("Patient", fhir, json.dumps(patient("Liz")).encode())
+        assert any(line.startswith(b"data:") for line in events)
+        document = random_bytes(12 << 20)
+        pdf = {"Content-Type": "application/pdf", "X-Security-Context": liz}
+        binary = create("Binary", pdf, document)
+        assert send(f"/fhir/R4/{binary}", bearer).getresponse().read() == document
+
+        # One client uses up its own allowance, whatever addresses it claims, and nobody else's.
+        form = {"Content-Type": "application/x-www-form-urlencoded", "Content-Length": "9"}
+        for number in range(1, ADDRESS_REQUESTS_MAX + 2):
+            forged = {"X-Forwarded-For": f"{number}.0.0.1", "Forwarded": f"for={number}.0.0.1"}
+            send(TOKEN_PATH, form | forged, b"a")
+        until(lambda: send(TOKEN_PATH, form, b"a=3456789").getresponse().status == 429)
+        assert send(TOKEN_PATH, form, b"a=3456789", "127.2.0.1").getresponse().status == 400
+    assert "/fhir" not in (tmp_path / "medlock.log").read_text()

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +10,8 @@ import pytest
 
 from chain.errors import InvalidMessage
 from node.operator.config import NodeConfig
-from node.operator.logs import configure
+from node.operator.logs import WAITING_LINES_MAX, configure, stderr_queue
+from tests.support.waiting import TIMEOUT_S
 
 NAME = "Marisol Quillfeather"
 
@@ -104,8 +106,30 @@ def test_records_below_the_configured_level_are_dropped(tmp_path: Path) -> None:
     assert [json.loads(line)["event"] for line in lines(tmp_path)] == ["yes"]
 
 
-def test_logs_can_go_to_stderr(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_logs_can_go_to_stderr(capfd: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     configure(NodeConfig(log_format="text"), tmp_path)
     logging.getLogger("medlock").error("over here")
-    assert "ERROR   medlock: over here" in capsys.readouterr().err
+    assert stderr_queue().drain(TIMEOUT_S)
+    assert "ERROR   medlock: over here" in capfd.readouterr().err
     assert not list(tmp_path.iterdir())
+
+
+def test_each_line_for_a_stuck_pipe_is_written_later_or_counted(tmp_path: Path) -> None:
+    configure(NodeConfig(), tmp_path)
+    stderr, (reader, writer) = os.dup(2), os.pipe()
+    before, count = stderr_queue().dropped, 2 * WAITING_LINES_MAX
+    with os.fdopen(reader) as pipe:
+        os.dup2(writer, 2)
+        try:
+            for number in range(count):
+                logging.getLogger("medlock").error("%d", number)
+            dropped = stderr_queue().dropped - before
+            numbers = [int(json.loads(pipe.readline())["event"]) for _ in range(count - dropped)]
+            assert stderr_queue().drain(TIMEOUT_S)
+        finally:
+            os.dup2(stderr, 2)
+            os.close(stderr)
+            os.close(writer)
+        assert not pipe.read()
+    assert dropped > 0
+    assert numbers == sorted(set(numbers))
