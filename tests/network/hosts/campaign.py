@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -48,7 +49,11 @@ def run(consortium: Consortium, minutes: int, rng: Random) -> bool:
     """Runs the campaign, and returns whether its history has no violations."""
     hosts = list(consortium.hosts.values())
     workload = Workload(consortium)
+    workload.check_diversion()
+    log.info("read a record through its key custodians")
+    consortium.wait_until_ready()
     history = workload.history
+    writes, reads = len(history.acknowledged), len(history.served)
     clients = list(workload.clients())
     with ThreadPoolExecutor(len(clients)) as threads:
         running = [threads.submit(client) for client in clients]
@@ -58,8 +63,11 @@ def run(consortium: Consortium, minutes: int, rng: Random) -> bool:
             workload.stopping.set()
     for client in running:
         client.result()
-    # The final requests do not count here, because they meet no faults.
-    found = set(history.violations(history.acknowledged, history.served))
+    # The requests before and after the faults must not hide that none succeeded in between.
+    during = replace(
+        history, acknowledged=history.acknowledged[writes:], served=history.served[reads:]
+    )
+    found = set(during.violations(during.acknowledged, during.served))
     try:
         consortium.wait_until_ready()
     except OSError as error:

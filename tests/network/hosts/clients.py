@@ -30,6 +30,10 @@ class WrongResponseError(Exception):
     """A node rejected a valid request, failed on it or returned the wrong content."""
 
 
+class NotFoundError(WrongResponseError):
+    """A node does not have the requested resource."""
+
+
 class Client:
     """A principal who uses their organization's node."""
 
@@ -114,6 +118,8 @@ class Client:
             problem = f"{error.code}: {error.read()!r}"
             if error.code in {401, 429, 502, 503, 504}:
                 raise OSError(problem) from error
+            if error.code == 404:
+                raise NotFoundError(problem) from error
             raise WrongResponseError(problem) from error
         except HTTPException as error:
             raise OSError("incomplete response") from error

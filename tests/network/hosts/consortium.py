@@ -66,6 +66,15 @@ http {
     }
 }
 """
+NAME_CUSTODIANS = """
+import pathlib, sys
+from medlock.cli.connection import ConnectionOptions
+from medlock.cli.session import Invocation
+from medlock.ledger.schema.custodians import CustodiansName
+options = ConnectionOptions(sys.argv[1], None, pathlib.Path(sys.argv[2]), "administrator")
+action = CustodiansName(("manufacturer", "wholesaler"), "summaries")
+Invocation(options).run(lambda session: session.submit(action))
+"""
 T = TypeVar("T")
 log = logging.getLogger(__name__)
 
@@ -128,6 +137,10 @@ class Host:
         command = f"exec medlock run --dir {self.member} >> {self.member}.log 2>&1"
         self.node = subprocess.Popen(self.as_user(command))
 
+    def kill(self) -> None:
+        self.node.kill()
+        self.node.wait()
+
     def set_clock(self, offset_s: int) -> None:
         """Makes the wall clock of this host's processes jump within a second or two."""
         draft = self._clock.with_suffix(".new")
@@ -170,6 +183,9 @@ class Consortium(Shell):
         subprocess.run(self.hosts[PROXIED].as_user(nginx), check=True)
         self.wait_until_ready()
         self.check(status)
+        for host in (self.hosts[member] for member in HOSPITALS):
+            naming = shlex.join(("python", "-c", NAME_CUSTODIANS, host.url, host.member))
+            subprocess.run(host.as_user(naming), check=True)
 
     def wait_until_ready(self) -> None:
         for host in self.hosts.values():

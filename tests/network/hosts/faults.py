@@ -31,8 +31,7 @@ def partition(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
 
 def kill(victims: list[Host], _: Random, repairs: ExitStack) -> str:
     for host in victims:
-        host.node.kill()
-        host.node.wait()
+        host.kill()
         repairs.callback(host.start)
     return "SIGKILL"
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from threading import Event
 
-from tests.network.hosts.clients import GLN, GTIN, Client, WrongResponseError
+from tests.network.hosts.clients import GLN, GTIN, Client, NotFoundError, WrongResponseError
 from tests.network.hosts.consortium import HOSPITALS, PATIENCE_S, Consortium, Host, patiently
 from tests.network.hosts.history import History, Read, Write
 
@@ -64,6 +64,7 @@ class Workload:
         self.stopping = Event()
         self._numbers = itertools.count()
         tls = ssl.create_default_context(cafile=consortium.authority.certificate)
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test certificates lack key identifiers.
         tls.load_cert_chain(consortium.sender.certificate, consortium.sender.key)
         hosts = consortium.hosts
         self._services = {member: Client(host, tls) for member, host in hosts.items()}
@@ -82,6 +83,16 @@ class Workload:
             yield partial(self._keep_writing, protocol, send)
         for doctor, chart in itertools.product(self._doctors, self._charts):
             yield partial(self._keep_reading, doctor, chart)
+
+    def check_diversion(self) -> None:
+        """Raises OSError unless a doctor can read a record whose author died before it granted
+        any key."""
+        chart, doctor = self._charts[0], self._doctors[1]
+        patiently(partial(self._write, self._new_write("FHIR"), chart.add_allergy))
+        chart.hospital.host.kill()
+        patiently(partial(self._read, doctor, chart, 0))
+        chart.allergies.clear()
+        chart.hospital.host.start()
 
     def check_service(self) -> None:
         """Raises OSError unless every writer and reader succeeds once more."""
@@ -155,7 +166,14 @@ class Workload:
     def _read(self, doctor: Doctor, chart: Chart, position: int) -> None:
         record, marker = chart.allergies[position]
         purpose = "TREAT" if doctor.host is chart.hospital.host else "ETREAT"
-        if doctor.read(f"AllergyIntolerance/{record}", purpose)["code"]["text"] != marker:
+        try:
+            allergy = doctor.read(f"AllergyIntolerance/{record}", purpose)
+        except NotFoundError as error:
+            if doctor.host is chart.hospital.host:
+                raise
+            # Only the node that acknowledged a write is certain to have its block already.
+            raise OSError(str(error)) from error
+        if allergy["code"]["text"] != marker:
             raise WrongResponseError(f"{record} does not contain {marker}")
         self.history.served.append(Read(doctor.id, record))
         log.debug("served: %s to %s for %s", record, doctor.wallet, purpose)
