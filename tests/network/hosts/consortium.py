@@ -16,7 +16,7 @@ from tests.network.faults.namespaces import address, namespace_of
 from tests.network.harness import NODES
 from tests.network.transcript import ROOT
 from tests.support import databases
-from tests.support.certificates import certificate_for
+from tests.support.certificates import Authority, certificate_for
 
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 PATIENCE_S = 300
@@ -50,20 +50,7 @@ http {
     fastcgi_temp_path unused;
     uwsgi_temp_path unused;
     scgi_temp_path unused;
-    server {
-        listen 8443 ssl;
-        ssl_protocols TLSv1.3;
-        ssl_certificate api.pem;
-        ssl_certificate_key api.key;
-        location / {
-            proxy_pass https://127.0.0.1:7070;
-            proxy_http_version 1.1;
-            proxy_buffering off;
-            proxy_ssl_protocols TLSv1.3;
-            proxy_set_header Host $http_host;
-            proxy_set_header X-Forwarded-For $remote_addr;
-        }
-    }
+    include site.conf;
 }
 """
 NAME_CUSTODIANS = """
@@ -121,8 +108,6 @@ class Host:
 
     def medlock(self, arguments: str, stdin: str = "") -> str:
         """Returns the output of a command for this host's node. Raises OSError if it fails."""
-        if not arguments.startswith("wallet new"):
-            arguments += f" --api {self.url}"
         command = self.as_user(f"medlock {arguments} --dir {self.member}")
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
         if done.returncode != 0:
@@ -153,10 +138,9 @@ class Consortium(Shell):
 
     def __init__(self, home: Path) -> None:
         super().__init__(home, os.environ["PATH"], timeout_s=PATIENCE_S)
-        for name in ("authority", "sender"):
-            (home / name).mkdir(parents=True)
+        (home / "sender").mkdir(parents=True)
         self.hosts = {member: Host(home, member) for member in NODES}
-        self.authority = certificate_for(home / "authority", "ca.example", owner="authority")
+        self.authority = Authority(home / "authority")
         self.sender = certificate_for(home / "sender", "admissions.example")
 
     def run(self, command: str) -> str:
@@ -198,16 +182,13 @@ class Consortium(Shell):
             text = text.replace(listen, f"{self.hosts[member].name}:7071")
         options = f"--passphrase-file {self.folder}/passphrase --p2p-listen 0.0.0.0:7071 --address"
         text = re.sub(r"--api-listen \S+ --p2p-listen", options, text)
-        text = re.sub(
-            r"(status|list) --dir hospital-a", rf"\g<0> --api {self.hosts[NODES[0]].url}", text
-        )
         text = re.sub(r"Warning: the passphrase .*\n", "", text)
         text = re.sub(r"(?m)^wholesaler +wholesaler .*", r"\g<0>\nGS1 prefixes of …", text)
         return text.replace("--role manufacturer", "--role manufacturer --gs1-prefix 9521141")
 
     def _configure(self, host: Host) -> None:
         directory = self.folder / host.member
-        certificate_for(directory, host.name, issuer=self.authority).key.chmod(0o600)
+        self.authority.issue(directory, host.name).key.chmod(0o600)
         settings = SETTINGS.format(
             url=host.url,
             passphrase=self.folder / "passphrase",
@@ -217,6 +198,11 @@ class Consortium(Shell):
         if host.member == PROXIED:
             settings += f'gateway.database = "{databases.server().new_url()}"\n'
             (directory / "nginx.conf").write_text(NGINX)
+            site = (ROOT / "configs" / "production" / "nginx.conf").read_text("utf-8")
+            site = site.replace("/etc/medlock/ca.pem", str(self.authority.root))
+            site = re.sub("/etc/medlock|/var/log/nginx", str(directory), site)
+            site = site.replace("node.hospital.example", host.name).replace(" 443 ", " 8443 ")
+            (directory / "site.conf").write_text(site)
         (directory / "node.toml").write_text(settings)
 
     def _give_files_to_user(self) -> None:
