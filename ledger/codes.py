@@ -705,9 +705,8 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Generate a new random id for the principal.",
         ),
-        "handover.shared": Explanation(
-            "The attachment that contains a departing member's keys is also used by another "
-            "action.",
+        "transaction.shared_attachment": Explanation(
+            "The attachment of a handover or of key shares is also used by another action.",
             "Give each action its own attachment.",
         ),
         "key.invalid_point": Explanation(
