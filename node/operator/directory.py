@@ -6,7 +6,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -61,7 +61,7 @@ class Running:
 
     pid: int
     api: str
-    fingerprint: str = ""
+    fingerprint: str = field(default="", compare=False)
 
 
 class Directory:

@@ -129,12 +129,17 @@ def test_prometheus_with_the_guides_configuration_finds_every_series(
             for each in panel["targets"]:
                 text = each["expr"].replace("$instance", target).replace("$__rate_interval", "1m")
                 query(url, text)  # An invalid expression raises an error.
-        (problem,) = query(url, "medlock_not_ready > 0 or medlock_warnings > 0")
-        assert problem["metric"]["code"] == "backup.missing"
+
+        def problems() -> set[str | None]:
+            found = query(url, "medlock_not_ready > 0 or medlock_warnings > 0")
+            return {each["metric"].get("code") for each in found}
+
+        # A consortium of one has nobody to name as a key custodian.
+        until(lambda: problems() == {"backup.missing", "gateway.custodians"})
         passphrase = ("--passphrase-file", node.path / "token")
         medlock("backup", "create", tmp_path / "backup", "--dir", node.path, *passphrase)
         until(lambda: query(url, "time() - medlock_last_backup_timestamp_seconds < 86400"))
-        until(lambda: not query(url, "medlock_not_ready > 0 or medlock_warnings > 0"))
+        until(lambda: problems() == {"gateway.custodians"})
         assert query(url, "medlock_state_entries > 0")
         assert query(
             url, "round((medlock_api_certificate_expiry_timestamp_seconds - time()) / 86400) == 90"

@@ -250,6 +250,10 @@ async def test_own_records_are_readable_without_a_quorum_and_logged_later(
         rejected = await gateways.post(A, "/Observation", written, "doctor-a")
         assert rejected.status == 503
         assert rejected.issue["expression"]
+        note = gateways.network.path / "note"
+        note.write_text("Unconscious")
+        options = ("--patient", case.pseudonym.hex(), "--note-file", note, "--timeout", 2)
+        gateways.network.run("emergency", "open", *options, "--as", "doctor-a", exit_code=6)
         assert (await gateways.network.get(A))["gateway"]["deferred"]["problem"] is None
     finally:
         gateways.network.testnet("heal")
