@@ -166,7 +166,7 @@ class NodeBackend:
     def is_replicating(self, transaction_id: bytes) -> bool:
         parts = self._node.parts
         entry = parts.mempool.get(transaction_id)
-        if entry is None or entry.inline is not None:
+        if entry is None:
             return False
         return parts.clock.monotonic_s() - entry.served_s < SERVING_PAUSE_S and self.can_commit()
 

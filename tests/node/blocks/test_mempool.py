@@ -194,3 +194,13 @@ def test_reports_evicted_and_expired_transactions() -> None:
     assert reported == [(added, "mempool.dropped")]
     pool.expire(900)
     assert sorted(reported) == [(each, "mempool.dropped") for each in range(added + 1)]
+
+
+def test_fetching_inline_attachments_is_not_progress() -> None:
+    pool = Mempool(MempoolLimits())
+    small, large = entry(1, attachments=(b"small",)), entry(2, attachments=(b"large",))
+    small.inline = (b"content",)
+    pool.add(small)
+    pool.add(large)
+    pool.served([b"small", b"large", b"unknown"], 50.0)
+    assert (small.served_s, large.served_s) == (-math.inf, 50.0)
