@@ -11,12 +11,13 @@ from client import endpoints
 from client.api import Client
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
+from client.crypto.shares import combine, open_share
 from client.errors import ClientError, NotARecipient, Tampered
 from client.models.patients import ListedRecord
 from client.transport import DOWNLOAD_BYTES_MAX
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
-from ledger.schema.record import RecordContent, RecordEntry
+from ledger.schema.record import SHARES, GrantedShare, KeyGrantEntry, RecordContent, RecordEntry
 
 
 class Retracted(ClientError):  # noqa: N818 - says what is the matter
@@ -99,13 +100,17 @@ class RecordReader:
             grant = await self._find_grant(name)
             if grant is None:
                 raise
-            key = await self._unsealed(grant, name)
+            if grant.sealed is None:
+                if len(grant.shares) < SHARES:
+                    raise
+                # The wallet does not keep this key, so that the author's grant can correct it.
+                return combine(*[await self._share(each, name) for each in grant.shares])
+            key = await self._unsealed(grant.sealed, name)
         self.wallet = self.wallet.with_category_key(key)
         return key
 
-    async def _find_grant(self, name: CategoryName) -> bytes | None:
-        """Returns the hash of the attachment that grants a category key to this reader, if there is
-        one."""
+    async def _find_grant(self, name: CategoryName) -> KeyGrantEntry | None:
+        """Returns this reader's grant of a category key or of its shares, if there is one."""
         ours = {self.wallet.principal, self.wallet.author}
         async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
             if (each.category, each.author, each.epoch) == (
@@ -113,8 +118,12 @@ class RecordReader:
                 name.author,
                 name.epoch,
             ) and each.reader in ours:
-                return each.entry.sealed
+                return each.entry
         return None
+
+    async def _share(self, share: GrantedShare, name: CategoryName) -> CategoryKey:
+        seals, keyring = await self._api.attachment(share.sealed), self.wallet.keyring()
+        return open_share(seals, name, self._chain_id, keyring, share.commitment, share.custodian)
 
     async def _unsealed(self, attachment: bytes, name: CategoryName) -> CategoryKey:
         seals = await self._api.attachment(attachment)

@@ -2,7 +2,7 @@
 
 import re
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import click
 
@@ -27,10 +27,12 @@ from ledger.schema.consortium import (
     OrganizationRestore,
     OrganizationSuspend,
 )
+from ledger.schema.custodians import CUSTODIANS, Coverage, CustodiansEntry, CustodiansName
 from ledger.schema.identity import ORGANIZATION_KEY, OrganizationEntry
+from ledger.schema.record import SHARES
 from ledger.schema.succession import FormerMemberEntry, KeyRange
 from node.operator.directory import Directory, read_card
-from node.operator.errors import InvalidArgument, InvalidMemberCard
+from node.operator.errors import InvalidArgument, InvalidMemberCard, TransactionRejected
 
 
 @click.group()
@@ -276,6 +278,57 @@ async def _check_has_keys(
                 f"proposed again with {options} --loss TEXT"
             ),
         )
+
+
+@organization.command()
+@click.argument("members", metavar="[ORG ORG]", nargs=-1)
+@click.option(
+    "--coverage",
+    type=click.Choice(get_args(Coverage)),
+    help="Emergency summaries or all unrestricted records (default: as before, or summaries).",
+)
+@click.option("--none", "dismiss", is_flag=True, help="Dismiss the custodians.")
+@require(
+    lambda given: (
+        (len(given["members"]) == SHARES and not given["dismiss"])
+        or not (given["members"] or given["coverage"])
+    ),
+    "key custodians are named as a pair",
+    "pass two other members, with or without --coverage, or pass only --none",
+)
+@administrator_command
+async def custodians(
+    session: Session, *, members: tuple[str, ...], coverage: Coverage | None, dismiss: bool
+) -> None:
+    """Show or name your organization's two key custodians.
+
+    Naming them requires an administrator. They grant keys while your node is down. If they collude,
+    they can read all covered records without a log entry.
+    """
+    own = session.wallet.organization
+    if own is None:
+        raise InvalidArgument(
+            "this wallet has no organization", fix="use an administrator's wallet"
+        )
+    entry = await session.api.value(CUSTODIANS.key(own), CUSTODIANS)
+    entry = entry or CustodiansEntry((), "summaries")
+    if members or dismiss:
+        entry = CustodiansEntry(members, coverage or entry.coverage)
+        try:
+            await session.submit(CustodiansName(members, entry.coverage))
+        except TransactionRejected as error:
+            for index, member in enumerate(members):
+                if error.field.endswith(f"members[{index}]"):
+                    raise TransactionRejected(
+                        f"{member} cannot be a key custodian",
+                        why=error.why,
+                        fix=error.fix,
+                        origin=error,
+                    ) from None
+            raise
+        print_progress("Your gateway now updates the shares. `medlock status` shows its progress.")
+    shown = {"custodians": ", ".join(entry.members) or "none", "coverage": entry.coverage}
+    print_document(to_document(entry), lines(shown))
 
 
 @organization.command("rotate-key")

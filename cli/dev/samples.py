@@ -37,6 +37,7 @@ from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
 from ledger.ids import RANDOM_BYTES, device_of, member_owned
 from ledger.schema.consortium import ParametersChange, ParameterValue
+from ledger.schema.custodians import CustodiansName
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
@@ -48,6 +49,8 @@ from testnet.patients import PEOPLE
 from testnet.state import Testnet
 
 WHOLESALER: Final = "wholesaler"
+_CUSTODIANS: Final = (WHOLESALER, MANUFACTURER)
+"""The key custodians of both hospitals."""
 PRODUCT: Final = names.gtin(10_200)
 """The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
@@ -135,18 +138,17 @@ async def load_samples(network: Testnet) -> None:
         "officer": ("demo-privacy-officer", STAFF[HOSPITAL]["demo-privacy-officer"][1]),
         "operator": (HOSPITAL + ADMINISTRATOR, "Hospital A"),
     }
-    wallets = {role: demo_wallet(network, file) for role, (file, _) in people.items()}
+    at_other = {
+        "patient": people["patient"],
+        "clinician": ("demo-cardiologist", STAFF[OTHER]["demo-cardiologist"][1]),
+        "operator": (OTHER + ADMINISTRATOR, "Hospital B"),
+    }
+    patient_card = card(demo_wallet(network, people["patient"][0]))
     demo = {
-        "member": HOSPITAL,
-        "api": network.node(HOSPITAL).api,
-        "users": {
-            role: {"name": name, "key": link_key(wallets[role])}
-            for role, (_, name) in people.items()
-        },
+        **_start_page(network, HOSPITAL, people),
         "patient": patient.hex(),
         "duplicate": duplicate.hex(),
-        "card": card_code(patient, card(wallets["patient"]).encryption_key),
-        "names": sorted({each.family for each in PEOPLE if each.hospital == HOSPITAL}),
+        "card": card_code(patient, patient_card.encryption_key),
         "packs": {state: pack.barcode for state, pack in PACKS.items()},
         "cases": [f"(00){each.removeprefix('00/')}" for each in CASES],
         "scarce": f"01/{SCARCE}",
@@ -155,12 +157,33 @@ async def load_samples(network: Testnet) -> None:
         "app_request": app_request(network),
     }
     for node in network.nodes:
-        write_atomically(network.directory(node.name).demo_path, json.dumps(demo).encode())
+        own = demo
+        if node.name == OTHER:
+            # This start page must work while hospital A, with the duplicate and the app, is down.
+            own = (
+                demo | _start_page(network, OTHER, at_other) | {"duplicate": "", "app_request": ""}
+            )
+        write_atomically(network.directory(node.name).demo_path, json.dumps(own).encode())
+
+
+def _start_page(
+    network: Testnet, hospital: str, people: dict[str, tuple[str, str]]
+) -> dict[str, object]:
+    """Describes a hospital's demo users. `people` has each role's wallet name and display name."""
+    return {
+        "member": hospital,
+        "api": network.node(hospital).api,
+        "users": {
+            role: {"name": name, "key": link_key(demo_wallet(network, file))}
+            for role, (file, name) in people.items()
+        },
+        "names": sorted({each.family for each in PEOPLE if each.hospital == hospital}),
+    }
 
 
 async def _enroll(users: Users, member: str) -> None:
     """Registers a sample member's GLN, and enrolls its staff, patient app or temperature logger.
-    Hospital B also opens a sample governance proposal and votes for it."""
+    Hospitals name key custodians, and hospital B opens a sample proposal and votes for it."""
     administrator = await users.session(member + ADMINISTRATOR)
     builder = administrator.builder()
     builder.add(PartyRegister(names.gln(member)))
@@ -173,6 +196,8 @@ async def _enroll(users: Users, member: str) -> None:
         )
     else:
         users.enroll_staff(builder, member)
+        if set(_CUSTODIANS) <= {node.org for node in users.network.nodes}:
+            builder.add(CustodiansName(_CUSTODIANS, "unrestricted"))
     if member == HOSPITAL:
         users.enroll_app(builder)
     if member == OTHER:

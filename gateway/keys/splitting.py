@@ -36,7 +36,7 @@ from node.health.warnings import NodeWarning
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_SPLITS_MAX: Final = 64
 POLL_S: Final = 1.0
-_NAME_FIX: Final = 'name two other members, as described under "Key custodians" in the guides'
+_NAME_FIX: Final = "name two other members with medlock consortium organization custodians ORG ORG"
 
 
 def usable_custodians(chain: Chain) -> Custodians | None:

@@ -17,12 +17,12 @@ const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request })
     results: ["patient/record"],
     accesses: ["patient/accesses"],
     plan: ["patient/plan"],
-    connect: ["patient/connect", { request: app_request }],
+    ...(app_request && { connect: ["patient/connect", { request: app_request }] }),
   },
   clinician: {
     start: ["clinician/find"],
     read: ["clinician/read", { patient }],
-    repair: ["clinician/repair", { patient: duplicate }],
+    ...(duplicate && { repair: ["clinician/repair", { patient: duplicate }] }),
     desk: ["clinician/desk"],
   },
   pharmacist: {
@@ -56,12 +56,13 @@ export default function Start(props) {
   return html`<${Page} title=${t("demo.title")} answer=${t("demo.answer")}>
     <div class="demo-users">
       ${Object.entries(suggestions(demo)).map(([role, { start, ...rest }]) => {
+        if (!users[role]) return null;
         const { name, key } = users[role];
         /** @param {typeof start} target */
         const link = ([page, query]) => base + href(page, { ...query, key });
         return html`<section class="card">
           <h2>${t(`demo.${role}.title`)}</h2>
-          <p class="muted">${t(`demo.${role}.who`, { name })}</p>
+          <p class="muted">${t(`demo.${role}.who`, { name, hospital: users.operator.name })}</p>
           <ul>
             ${Object.entries(rest).map(([each, target]) => html`<li><a href=${link(target)}>${t(`demo.${role}.${each}`)}</a></li>`)}
           </ul>

@@ -9,7 +9,7 @@ import { t } from "../lib/i18n.js";
 import { itemOf } from "../record/summary.js";
 import { text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
-import { aboutPatient, everything, personOf } from "./patients.js";
+import { aboutPatient, awaitedMembers, everything, personOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Item} from "../record/summary.js" */
 /** @import {Found, PatientProps} from "./patients.js" */
@@ -40,6 +40,8 @@ function Read({ session, patient, query }) {
     html`<a class="button ${kind}" href=${href(`clinician/${page}`, { patient })}
       >${t(`clinician.${page}.nav`)}</a
     >`;
+  const outcome = whole.error instanceof Problem ? whole.error.document : {};
+  const awaited = new Set([...(load.data?.awaited ?? []), ...awaitedMembers(outcome)]);
   const ask = html`<${Ask} session=${session} patient=${patient} />`;
 
   // The emergency link is outside the page content, so that it remains if reading fails.
@@ -55,6 +57,7 @@ function Read({ session, patient, query }) {
         </p>`
       }
     <//>
+    ${[...awaited].map((id) => html`<p class="notice bad">${t("clinician.read.awaited", { member: session.nameOf(id) })}</p>`)}
     <div class="actions">
       ${link("emergency", resources ? "secondary" : "danger")}
       ${resources && !isEmergency && [link("plan"), link("repair"), query.home && link("join")]}

@@ -9,7 +9,7 @@ import { openContent, openHeader } from "./content.js";
 import { sha256 } from "./crypto.js";
 import { openOurs } from "./hpke.js";
 import { isHashOf } from "./ownership.js";
-import { Problem } from "./problems.js";
+import { Problem, unreachable } from "./problems.js";
 import { keyring, ownerId } from "./wallet.js";
 /** @import {CategoryName, ContentId} from "./content.js" */
 /** @import {Options, Session} from "./session.js" */
@@ -74,7 +74,8 @@ export async function openCategoryKey(session, name, options) {
         each.author === author && each.epoch === epoch && keys.some(([id]) => id === each.reader),
     );
     if (!ours) throw error;
-    return unsealed(ours.grant.sealed);
+    if (ours.grant.sealed) return unsealed(ours.grant.sealed);
+    return (await import("./shares.js").catch(unreachable)).combine(ours.grant.shares, unsealed);
   }
 }
 
