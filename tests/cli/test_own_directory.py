@@ -47,6 +47,7 @@ BY_ADMINISTRATORS = {
     "supply recall resume",
     *(
         "consortium organization admit",
+        "consortium organization custodians",
         "consortium organization prefixes",
         "consortium organization reinstate",
         "consortium organization remove",

@@ -524,3 +524,16 @@ def test_keys_stay_on_the_machine_if_the_ledger_would_reject_the_handover(
     for voter in ("hospital-b", "regulator"):
         cli.vote(suspension, voter)
     assert "hospital-a is suspended or has left, so no keys" in error()["cause"]
+
+
+def test_names_the_custodian_at_fault(cli: GovernanceCommands) -> None:
+    command = ("consortium", "organization", "custodians", "--as", "regulator-administrator")
+    # These are named twice, without a node, the sender itself, and not a member.
+    for second in ("hospital-a", "hospital-b", "regulator", "nobody"):
+        assert f"{second} cannot be" in cli.fails(*command, "hospital-a", second)["cause"]
+    cli.announce()
+    pair = ["hospital-a", "hospital-b"]
+    cli.ok(*command, *pair)
+    assert cli.ok(*command) == {"members": pair, "coverage": "summaries"}
+    cli.ok(*command, "--none")
+    assert cli.ok(*command)["members"] == []
