@@ -113,6 +113,7 @@ def proxy_port(node: Directory, tmp_path: Path) -> Iterator[int]:
     (tmp_path / "main.conf").write_text(
         "daemon off; master_process off; pid pid; events {} http { access_log off;"
         + "".join(f"{kind}_temp_path temporary;" for kind in kinds)
+        + "lingering_time 5m; lingering_timeout 5m;"  # Unfinished requests outlast a slow test.
         + "include nginx.conf; }"
     )
 
@@ -172,5 +173,8 @@ def test_the_production_files_work_together(
             forged = {"X-Forwarded-For": f"{number}.0.0.1", "Forwarded": f"for={number}.0.0.1"}
             send(TOKEN_PATH, form | forged, b"a")
         until(lambda: send(TOKEN_PATH, form, b"a=3456789").getresponse().status == 429)
+        # Beyond that, nginx answers with its own page, and opens no more connections to the node.
+        flood = (send(TOKEN_PATH, form, b"a").getresponse() for _ in range(200))
+        assert any((it.status, it.headers["Content-Type"]) == (429, "text/html") for it in flood)
         assert send(TOKEN_PATH, form, b"a=3456789", "127.2.0.1").getresponse().status == 400
     assert "/fhir" not in (tmp_path / "medlock.log").read_text()
