@@ -53,15 +53,6 @@ http {
     include site.conf;
 }
 """
-NAME_CUSTODIANS = """
-import pathlib, sys
-from medlock.cli.connection import ConnectionOptions
-from medlock.cli.session import Invocation
-from medlock.ledger.schema.custodians import CustodiansName
-options = ConnectionOptions(sys.argv[1], None, pathlib.Path(sys.argv[2]), "administrator")
-action = CustodiansName(("manufacturer", "wholesaler"), "summaries")
-Invocation(options).run(lambda session: session.submit(action))
-"""
 T = TypeVar("T")
 log = logging.getLogger(__name__)
 
@@ -167,9 +158,8 @@ class Consortium(Shell):
         subprocess.run(self.hosts[PROXIED].as_user(nginx), check=True)
         self.wait_until_ready()
         self.check(status)
-        for host in (self.hosts[member] for member in HOSPITALS):
-            naming = shlex.join(("python", "-c", NAME_CUSTODIANS, host.url, host.member))
-            subprocess.run(host.as_user(naming), check=True)
+        for member in HOSPITALS:
+            self.hosts[member].medlock("consortium organization custodians manufacturer wholesaler")
 
     def wait_until_ready(self) -> None:
         for host in self.hosts.values():
