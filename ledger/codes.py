@@ -705,10 +705,6 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Generate a new random id for the principal.",
         ),
-        "transaction.shared_attachment": Explanation(
-            "The attachment of a handover or of key shares is also used by another action.",
-            "Give each action its own attachment.",
-        ),
         "key.invalid_point": Explanation(
             (
                 "A signing key is not a canonical Ed25519 key of prime order, or an encryption "
@@ -794,6 +790,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "transaction.repeated_attachment": Explanation(
             "The transaction lists an attachment twice.", "List each attachment once."
+        ),
+        "transaction.shared_attachment": Explanation(
+            "The attachment of a handover or of key shares is also used by another action.",
+            "Give each action its own attachment.",
         ),
         "transaction.too_heavy": Explanation(
             "The actions can cause more state writes than the parameter transaction_weight_max "

@@ -71,6 +71,8 @@ ELSEWHERE: Final = {
     # These need a second device; see the API's co-signing tests.
     *("openCosigning", "getCosigning", "cancelCosigning"),
     *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),
+    # This needs a co-signing session too; see the web app's test of a block from the future.
+    "getCosigningTime",
     # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
     *("findRecallPatients", "readRecallNote"),
     # This needs a second hospital's patient with a card; see the gateway's join tests.
