@@ -6,6 +6,7 @@ from pathlib import Path
 
 from gateway.backup import vault_key
 from gateway.database import DatabaseProblem
+from gateway.database.engines import PostgresqlDatabase
 from gateway.database.keys import Keys
 from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase
 from gateway.gateway import LOCAL_LOG_KEY
@@ -18,7 +19,7 @@ from storage.disk import UnchangedDisk
 
 
 def inspect_gateway(directory: Directory) -> list[Part]:
-    """Reads the vault key, the SQLite database and the local log. Returns no parts if the node has
+    """Reads the vault key, the database and the local log. Returns no parts if the node has
     never run a gateway."""
     folder = directory.path / GATEWAY_FOLDER
     if not ((directory.keys_path / VAULT_KEY).exists() or (folder / MARK_FILE).exists()):
@@ -30,22 +31,25 @@ def inspect_gateway(directory: Directory) -> list[Part]:
         keys = Keys(vault_key(directory, config))
     except OperatorError as error:
         return [Part("gateway", {}, error.cause, error.fix)]
-    if config.gateway_database is None:
-        database = _database(folder / DATABASE_FILE, keys)
+    if config.gateway_database is not None:
+        contents = "read without the indexes; finding damage requires PostgreSQL's data checksums"
+        database = _database(
+            PostgresqlDatabase(config.gateway_database.whole, keys), contents=contents
+        )
+    elif (folder / DATABASE_FILE).exists():
+        database = _database(SqliteDatabase(folder / DATABASE_FILE, keys))
     else:
-        database = _unread("database", "it is in PostgreSQL; use pg_amcheck")
+        database = _unread("database", "the gateway has yet to build it")
     return [database, _local_log(folder, keys)]
 
 
-def _database(path: Path, keys: Keys) -> Part:
-    if not path.exists():
-        return _unread("database", "the gateway has yet to build it")
+def _database(database: SqliteDatabase | PostgresqlDatabase, **found: str) -> Part:
     try:
-        with closing(SqliteDatabase(path, keys)) as database:
+        with closing(database):
             database.check_pages()
     except DatabaseProblem as problem:
         return Part("database", {}, problem.description, problem.fix)
-    return Part("database", {}, None)
+    return Part("database", found, None)
 
 
 def _local_log(folder: Path, keys: Keys) -> Part:

@@ -1,5 +1,6 @@
 """Opens the database engine that the configuration selects."""
 
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,19 @@ class PostgresqlDatabase(Database):
     def purge(self) -> None:
         """Does nothing, because a client cannot wipe a PostgreSQL server's files, log or
         backups."""
+
+    def check_pages(self) -> None:
+        """Makes the server read every value of every table, or raises `DatabaseProblem`. It changes
+        nothing. The server notices a flipped bit only if its data checksums are enabled."""
+        tables = "SELECT quote_ident(tablename) FROM pg_tables WHERE schemaname = current_schema()"
+        with closing(self._connect(writes=False)) as rows:
+            rows.begin(writes=False)
+            for (table,) in rows.all(tables):
+                # A cursor keeps each statement within `RESPONSE_S`, however large the table is.
+                rows.run(f"DECLARE scan CURSOR FOR SELECT length(t::text) FROM {table} t")  # noqa: S608 - quoted
+                while rows.all("FETCH 1000 FROM scan"):
+                    pass
+                rows.run("CLOSE scan")
 
     def _connect(self, *, writes: bool) -> Connection:  # noqa: ARG002 - sessions are all alike
         try:

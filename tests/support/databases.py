@@ -44,6 +44,7 @@ class Server:
             os.chown(self._folder, user.pw_uid, user.pw_gid)
             self._popen_options |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
         options = ["-D", "data", "-U", "medlock", "-A", "trust", "-E", "UTF8", "--no-sync"]
+        options.append("--data-checksums")
         subprocess.run(
             [initdb, *options], check=True, stdout=subprocess.DEVNULL, **self._popen_options
         )

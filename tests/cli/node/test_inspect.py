@@ -5,6 +5,8 @@ from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
 
+import pytest
+
 from gateway.gateway import LOCAL_LOG_KEY
 from gateway.keys.vault import open_vault
 from gateway.records.local_log import LocalLog
@@ -16,6 +18,7 @@ from storage.disk import RealDisk
 from storage.integrity import create_over
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Terminal
+from tests.support.databases import Server
 from tests.support.randomness import random_bytes
 
 OLD = b"old and never read at startup"
@@ -52,12 +55,12 @@ def add_old_entries(database: Path) -> None:
             )
 
 
-def add_gateway(directory: Directory) -> None:
+def add_gateway(directory: Directory, url: str | None = None) -> None:
     passphrase = directory.passphrase(directory.load_config({}, {}).config)
-    with closing(open_vault(directory.path, passphrase, bytes(16), random_bytes)) as vault:
+    with closing(open_vault(directory.path, passphrase, bytes(16), random_bytes, url)) as vault:
         LocalLog(directory.path / "gateway", vault.derive(LOCAL_LOG_KEY)).close()
         with vault.database.writing() as rows:
-            rows.run("INSERT INTO category_key VALUES (1, x'', x'', x'', 0, ?)", [OLD * 10_000])
+            rows.run("INSERT INTO category_key VALUES (1, '', '', '', 0, ?)", [OLD * 10_000])
 
 
 def files_in(folder: Path) -> dict[Path, bytes]:
@@ -107,3 +110,36 @@ def test_flipped_bit_is_reported_for_its_part(medlock: Terminal, tmp_path: Path)
     assert damaged_parts(restored) == ["votes"], "a local log that was set aside is not missing"
     (intact / "members.json").write_text("{")
     assert damaged_parts(intact) == ["checkpoint"]
+
+
+@pytest.mark.long
+def test_flipped_bit_in_postgresql_is_reported(
+    medlock: Terminal,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
+) -> None:
+    path, server = tmp_path / "node", Server()
+    request.addfinalizer(server.remove)
+    medlock.run("init", "--org", "hospital-a", "--role", "hospital", "--dir", path)
+    medlock.run("genesis", "create", path / "card.json", "-o", path / "genesis.json")
+    monkeypatch.setenv("MEDLOCK_GATEWAY_DATABASE", url := server.new_url())
+    add_gateway(Directory(path), url)
+
+    def problem() -> str:
+        shown = medlock.run("inspect", "--deep", "--json", "--dir", path)
+        return shown.document["database"]["problem"] or ""
+
+    assert not problem()
+    # PostgreSQL keeps large values in a separate file, which counting the rows would not read.
+    located = server.admin.execute(
+        "SELECT current_setting('data_directory'), pg_relation_filepath(reltoastrelid) "
+        "FROM pg_class WHERE relname = 'category_key'"
+    )
+    file = Path(*located.fetchone())
+    server.admin.execute("CHECKPOINT")
+    server.crash()
+    assert "cannot be reached" in problem()
+    file.write_bytes(flipped(file.read_bytes(), None))
+    server.start()
+    assert "is damaged" in problem()
