@@ -50,10 +50,10 @@ from client.transport import (
     Transport,
     unusable,
 )
-from client.verifier import NotVerified, verify_history, verify_state, verify_time
+from client.verifier import NotVerified, verify_history, verify_state, verify_time, verify_tip
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
-from ledger.schema.identity import PARAMETERS, VALIDATOR_SET, OrganizationEntry, PrincipalEntry
+from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
 from ledger.supply.queries.evidence import UNANNOUNCED
 
 _LOG: Final = logging.getLogger("medlock.client")
@@ -252,10 +252,14 @@ class Client:
             genesis=genesis,
             checkpoint=checkpoint,
         )
-        if checkpoint is not None and checkpoint.header.height < (at := found.header.height):
-            history = await self.get(endpoints.HISTORY, checkpoint.header.height, at=at)
-            verify_history(history, found.header, checkpoint)
+        await self._check_descent(found.header, checkpoint)
         return ProvenValue(key, found.value, found.header, found.certificate, found.lineage)
+
+    async def _check_descent(self, header: Header, checkpoint: Checkpoint | None) -> None:
+        """Raises `NotVerified` if `header` is later than `checkpoint` but on another chain."""
+        if checkpoint is not None and checkpoint.header.height < (at := header.height):
+            history = await self.get(endpoints.HISTORY, checkpoint.header.height, at=at)
+            verify_history(history, header, checkpoint)
 
     async def member_list(self, genesis: Genesis, known: Checkpoint | None = None) -> MemberList:
         """Returns the current members, together with the node's latest block as a new checkpoint.
@@ -263,7 +267,9 @@ class Client:
         Raises `NotVerified` unless that block follows from `genesis` and the `known` checkpoint.
         The members are not verified, so the caller has to trust the node for them.
         """
-        tip = await self.state(VALIDATOR_SET.key(), genesis, known)
+        tip = (await self.get(endpoints.TIME_PROOF)).checkpoint
+        verify_tip(tip, genesis, known)
+        await self._check_descent(tip.header, known)
         recoveries = () if known is None else known.recoveries
         checkpoint = Checkpoint(genesis.hash, tip.header, tip.certificate, tip.lineage, recoveries)
         return MemberList(checkpoint, await self.members())

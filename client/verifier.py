@@ -90,9 +90,7 @@ def verify_state(  # noqa: PLR0913 - the parts of a proof are passed by keyword
 
     def check() -> None:
         check_certified(header, certificate, lineage, genesis, checkpoint)
-        # Former validators can sign other blocks for their own term, so an old state is no proof.
-        if checkpoint is not None and header.height < checkpoint.header.height:
-            raise InvalidMessage("checkpoint.later", "", "the proof is older than the checkpoint")
+        _check_not_before(header, checkpoint)
         shown = verify_state_proof(proof, key, header.state_root)
         if shown != (None if value is None else sha256(value).digest()):
             raise InvalidMessage(
@@ -115,16 +113,35 @@ def verify_time(proof: TimeProof, genesis_hash: bytes, known: Checkpoint | None 
         tip.check_signatures(proof.genesis)
         if known is not None:
             known.check_history(tip.header, tip.lineage)
-            if tip.header.height < known.header.height:
-                raise InvalidMessage("checkpoint.later", "", "the proof predates the checkpoint")
+        _check_not_before(tip.header, known)
         return tip.header.timestamp_ms
 
     return _checked("proof of block time", check)
 
 
+def verify_tip(tip: Checkpoint, genesis: Genesis, known: Checkpoint | None) -> None:
+    """Raises `NotVerified` unless a quorum signed the block of `tip`, and it neither contradicts
+    nor precedes the checkpoint `known`. Only the recovery statements in `known` count."""
+
+    def check() -> None:
+        check_certified(tip.header, tip.certificate, tip.lineage, genesis, known)
+        if known is not None:
+            # Unlike a receipt, a checkpoint may not omit the start of its lineage.
+            known.check_history(tip.header, tip.lineage)
+        _check_not_before(tip.header, known)
+
+    _checked("checkpoint", check)
+
+
 def verify_history(history: HistoryProof, header: Header, checkpoint: Checkpoint) -> None:
     """Raises `NotVerified` unless `history` shows `header` and `checkpoint` on the same chain."""
     _checked("history proof", lambda: checkpoint.confirms(header, history))
+
+
+def _check_not_before(header: Header, checkpoint: Checkpoint | None) -> None:
+    # Former validators can sign other blocks for their own term, so an old block is no proof.
+    if checkpoint is not None and header.height < checkpoint.header.height:
+        raise InvalidMessage("checkpoint.later", "", "the proof is older than the checkpoint")
 
 
 def _checked(what: str, check: Callable[[], T]) -> T:

@@ -227,17 +227,18 @@ def test_history_proofs_and_short_lineages_verify_as_in_python(page: Page, tmp_p
         assert valid_among(page, receipts[3:5], members, wrong) == 0
 
 
-def test_saves_the_nodes_history_proof_for_the_command_line(
-    page: Page, consortium: Consortium, tmp_path: Path
+def test_patient_confirms_an_old_receipt_and_saves_the_history_proof(
+    devices: Devices, consortium: Consortium, tmp_path: Path
 ) -> None:
     receipt, checkpoint, history = (tmp_path / it for it in ("receipt", "checkpoint", "history"))
     made = consortium.do("hospital-a", "access", "request", "--patient", consortium.new_patient())
     consortium.new_patient()
-    consortium.new_patient()
-    consortium.do("hospital-a", "chain", "checkpoint", "-o", checkpoint)
+    patient = f"patient-{consortium.new_patient()}"
+    consortium.do(patient, "chain", "checkpoint", "-o", checkpoint)
     known = ("--checkpoint", checkpoint)
     consortium.do("hospital-a", "receipt", "get", made["transaction"], *known, "-o", receipt)
-    consortium.do("hospital-a", "chain", "history", str(made["height"]), *known, "-o", history)
+    consortium.do(patient, "chain", "history", str(made["height"]), *known, "-o", history)
+    page = devices.open(patient, "account/proof")
     choose(page, receipt.read_bytes(), "receipt is genuine")
     choose(page, checkpoint.read_bytes(), "receipt is genuine", "Checkpoint")
     expect(page.get_by_text("part of the checkpoint's history")).to_be_visible()

@@ -79,6 +79,7 @@ export const SECTIONS = {
       device: {},
       sheet: { kinds: ["patient", "proxy"], guarded: true },
       stolen: { kinds: ["patient", "proxy"], guarded: true },
+      proof: { kinds: ["patient", "proxy"] },
       replace: { kinds: ["administrator", "clinician", "auditor"], guarded: true },
       staff: { kinds: ["administrator"], guarded: true },
       devices: { kinds: ["administrator"], guarded: true },

@@ -29,6 +29,7 @@ from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, BLOCKS_PAGE_MAX, CHUNK_S_MAX
 from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import BLOCK, HEIGHT, STATE_KEY, choice, number
+from node.api.server.problems import Problem
 from node.api.server.routing import BYTES, Router, responds_as
 from node.backend import Busy
 from node.blocks.chain_file import export_chain
@@ -117,7 +118,7 @@ async def get_chain(call: Call) -> web.StreamResponse:
 
 @ROUTES.get(
     endpoints.HISTORY,
-    COMMON_DATA,
+    ANY_TOKEN,
     HEIGHT,
     number("at", 1, 2**63 - 1, "a later height, such as a checkpoint's; defaults to the latest"),
 )
@@ -129,7 +130,7 @@ async def get_history_proof(call: Call) -> HistoryProof:
     return or_404(found, "block", "query.at" if height < at else "path.height")
 
 
-@ROUTES.get(endpoints.GENESIS, COMMON_DATA)
+@ROUTES.get(endpoints.GENESIS, ANY_TOKEN)
 async def get_genesis(call: Call) -> Genesis:
     """Returns the genesis file, against which receipts and chain exports are verified."""
     return call.backend.genesis
@@ -163,7 +164,7 @@ async def get_state_entry(call: Call) -> StateEntry:
 
 @ROUTES.get(endpoints.TIME_PROOF, ANY_TOKEN)
 async def get_time_proof(call: Call) -> TimeProof:
-    """Proves the time of the latest block, for a client whose own clock is far behind it."""
+    """Proves the latest block, for a client that needs a checkpoint or whose clock is behind."""
     return await call.backend.in_thread(
         lambda: prove_time(call.backend.store, call.backend.genesis)
     )
@@ -172,7 +173,9 @@ async def get_time_proof(call: Call) -> TimeProof:
 def prove_time(store: Store, genesis: Genesis) -> TimeProof:
     """Returns the proof of the latest block. Blocking. Raises `Problem` before the first block."""
     header = tip_header(store)
-    certificate = or_404(store.certificate(header.height), "block", "")
+    if (certificate := store.certificate(header.height)) is None:
+        cause, fix = "no block has been committed yet", "retry after the first block"
+        raise Problem(404, "block.unknown", cause, fix=fix)
     lineage = store.lineage_steps(header.height)
     return TimeProof(genesis, Checkpoint(genesis.hash, header, certificate, lineage))
 

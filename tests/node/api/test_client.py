@@ -12,6 +12,7 @@ from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import ApiError
 from client.models.patients import MemberAttestation
 from client.reading import RecordReader
+from client.verifier import NotVerified
 from client.wallets.wallet import card
 from ledger.ids import organization_owner
 from ledger.schema.care import CarePlanRespond, GoalReport
@@ -181,3 +182,8 @@ async def test_receipt_can_start_its_lineage_at_a_checkpoint(
             receipt = RECEIPT.decode(await api.receipt(built.id, checkpoint))
             assert len(receipt.lineage) == steps
             assert verify_receipt(receipt, solo.genesis, checkpoint=checkpoint).height == 3
+        # A checkpoint must verify on its own, so a node may not shorten its lineage.
+        steps_at = solo.store.lineage_steps
+        monkeypatch.setattr(solo.store, "lineage_steps", lambda height: steps_at(height)[1:])
+        with pytest.raises(NotVerified, match="contradicts"):
+            await api.member_list(solo.genesis, checkpoints[1])
