@@ -483,7 +483,8 @@ class TransactionBuilder:
         `record` is the ID to use, from `ledger.ids.new_record_id`. By default, one is generated.
         """
         if record is None:
-            record = new_record_id(key.name.owner, self.random(16), self.sender.author)
+            sender = self.sender
+            record = new_record_id(key.name.owner, self.random(16), sender.author, sender.principal)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
         digest = self._attach(sealed.attachment)

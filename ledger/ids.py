@@ -14,6 +14,8 @@ RANDOM_BYTES: Final = 16
 RECORD_TAG_BYTES: Final = 3
 """The length of a record id's owner tag. It can be short because an attacker cannot try many
 authors: members are admitted by vote, and patients write only about themselves."""
+HAS_SENDER: Final = 0x80
+"""The bit after a record id's owner tag. It is set if the id also has its sender's tag."""
 SUFFIX_BYTES: Final = 10
 """The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 TIME_BYTES: Final = 8
@@ -24,6 +26,7 @@ EMERGENCY_TYPES: Final = ("AllergyIntolerance", "MedicationRequest", "Medication
 _ORGANIZATION: Final = b"organization"
 RESTORED_SUFFIX: Final = b"restored"
 """The suffix of the id of every principal on a restore card. No other principal may use it."""
+_GATEWAY: Final = b"gateway"
 _DEVICE: Final = b"measuring device"
 _GIAI: Final = "8004/"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
@@ -37,8 +40,14 @@ def organization_owner(member: str) -> bytes:
 
 
 def member_owned(name: bytes, member: str) -> bytes:
-    """Returns the id `name` with the owner tag of `member`, whose staff can then introduce it."""
+    """Returns the id `name` with the owner tag of `member`, whose administrators can enroll it."""
     return owned(name, organization_owner(member))
+
+
+def gateway_owner(member: str) -> bytes:
+    """Returns the owner of the ids that only a gateway of `member` can introduce. Unlike the
+    gateway's principal id, it stays the same when the member is restored."""
+    return organization_owner(member) + _GATEWAY
 
 
 def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
@@ -51,15 +60,25 @@ def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
     return digest[: OWNER_BYTES - len(RESTORED_SUFFIX)] + RESTORED_SUFFIX
 
 
-def new_record_id(owner: bytes, random: bytes, author: bytes) -> bytes:
+def new_record_id(owner: bytes, random: bytes, author: bytes, sender: bytes | None = None) -> bytes:
     """Returns a new id for a record that `author` writes about `owner`. Each of them is a patient's
     id or an organization's owner id.
 
-    `random` must be 16 unpredictable bytes, so that ids reveal nothing about the content.
+    `random` must be 16 unpredictable bytes, so that ids reveal nothing about the content. Only the
+    principal `sender` can introduce the id. Without one, the id keeps the suffix of `random`, and
+    only the author's gateway or the patient who is the author can introduce it.
     """
     assert len(owner) == OWNER_BYTES
     assert len(random) == RANDOM_BYTES
-    return owned(owner + random, author, RECORD_TAG_BYTES)
+    chosen = bytearray(random)
+    if sender is None:
+        chosen[RECORD_TAG_BYTES] &= ~HAS_SENDER
+    else:
+        chosen[RECORD_TAG_BYTES] |= HAS_SENDER
+        # The tag is in the suffix, so that the sender cannot copy a client-assigned id either.
+        free = chosen[RECORD_TAG_BYTES:-TAG_BYTES]
+        chosen[-TAG_BYTES:] = sha256(sender + free).digest()[:TAG_BYTES]
+    return owned(owner + chosen, author, RECORD_TAG_BYTES)
 
 
 def owner_of(record: bytes) -> bytes:
@@ -143,10 +162,10 @@ def event_record(organization: bytes, event: bytes) -> bytes:
     return organization + event[:RANDOM_BYTES]
 
 
-def intake_record(organization: bytes, digest: bytes) -> bytes:
-    """Returns the record id under which `organization` stores a shipment file from a supplier
-    outside the consortium. `digest` is a keyed hash of the file."""
-    return new_record_id(organization, digest[:RANDOM_BYTES], organization)
+def intake_record(organization: bytes, digest: bytes, sender: bytes) -> bytes:
+    """Returns the record id under which `sender` stores a shipment file that `organization` got
+    from outside the consortium. `digest` is a keyed hash of the file."""
+    return new_record_id(organization, digest[:RANDOM_BYTES], organization, sender)
 
 
 def device_name(asset: str) -> bytes:

@@ -10,7 +10,15 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.ownership import owned
 from ledger.actions import Action
-from ledger.ids import RECORD_TAG_BYTES, member_owned, organization_owner
+from ledger.ids import (
+    HAS_SENDER,
+    OWNER_BYTES,
+    RECORD_TAG_BYTES,
+    gateway_owner,
+    member_owned,
+    new_record_id,
+    organization_owner,
+)
 from ledger.prepare import Prepared
 from ledger.schema import care, consent, identity, identity_change, person, quality, recovery
 from ledger.schema.consortium import OrganizationAdmit, ProposalOpen
@@ -58,27 +66,34 @@ def _foreign_fields(state: EntryReader, prepared: Prepared) -> Iterator[str]:
     sender = prepared.transaction.sender
     entry = identity.PRINCIPAL.get(state, sender)
     assert entry is not None, "admissible"
-    is_staff = entry.kind in identity.STAFF_KINDS
-    author = organization_owner(entry.organization) if is_staff else sender
-
-    def is_own(name: bytes) -> bool:
-        return name == owned(name, sender) or name == owned(name, author)
-
     for index, attachment in enumerate(prepared.transaction.attachments):
-        if not is_own(attachment.hash):
+        if attachment.hash != owned(attachment.hash, sender):
             yield f"attachments[{index}].hash"
     for index, action in enumerate(prepared.actions):
-        if isinstance(action, RecordPut):
-            if action.record != owned(action.record, author, RECORD_TAG_BYTES):
-                yield f"actions[{index}].record"
-        elif (field := NEW_IDS.get(type(action))) is not None:
+        if (field := NEW_IDS.get(type(action))) is not None:
             name = getattr(action, field)
-            # The organization's access ids are for its local log, which cannot choose other ones.
-            is_personal = not entry.gateway and isinstance(action, consent.AccessLog)
-            is_tagged = name == owned(name, sender) if is_personal else is_own(name)
-            if not (is_tagged or _is_cosigned(prepared, name) or _exists(state, action)):
+            is_own = _is_own(name, action, sender, entry) or _is_cosigned(prepared, name)
+            if not (is_own or _exists(state, action)):
                 yield f"actions[{index}].{field}"
-            yield from _foreign_on_card(action, index)
+            if isinstance(action, ProposalOpen):
+                yield from _foreign_on_card(action, index)
+
+
+def _is_own(name: bytes, action: Action, sender: bytes, entry: identity.PrincipalEntry) -> bool:
+    """Returns whether `name`, the new id in `action`, has a tag that `sender` may use."""
+    if isinstance(action, RecordPut):
+        is_staff = entry.kind in identity.STAFF_KINDS
+        author = organization_owner(entry.organization) if is_staff else sender
+        owner, chosen = name[:OWNER_BYTES], name[OWNER_BYTES:]
+        if chosen[RECORD_TAG_BYTES] & HAS_SENDER:
+            return name == new_record_id(owner, chosen, author, sender)
+        return (entry.gateway or not is_staff) and name == new_record_id(owner, chosen, author)
+    if name == owned(name, sender):
+        return True
+    if isinstance(action, identity.PrincipalEnroll):
+        # A new wallet does not know which administrator will enroll it.
+        return name == member_owned(name, entry.organization)
+    return entry.gateway and name == owned(name, gateway_owner(entry.organization))
 
 
 def _is_cosigned(prepared: Prepared, principal: bytes) -> bool:
@@ -100,9 +115,9 @@ def _exists(state: EntryReader, action: Action) -> bool:
             return False
 
 
-def _foreign_on_card(action: Action, index: int) -> Iterator[str]:
+def _foreign_on_card(action: ProposalOpen, index: int) -> Iterator[str]:
     """A proposal to admit a member reserves the ids on its card, so that member must own them."""
-    if isinstance(action, ProposalOpen) and isinstance(action.subject, OrganizationAdmit):
+    if isinstance(action.subject, OrganizationAdmit):
         member = action.subject.card.member
         for position, each in enumerate(member.principals):
             if each.id != member_owned(each.id, member.id):

@@ -7,14 +7,16 @@ with the longest chain. `simulator.membership` and `simulator.amendments` decide
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from chain.ownership import owned
 from chain.readiness import SignedReadiness
 from ledger.actions import Action
-from ledger.ids import member_owned, organization_owner
+from ledger.ids import organization_owner
 from ledger.schema.consortium import PROPOSAL, VOTE, ProposalOpen, ProposalVote, Subject, concerned
 from ledger.schema.identity import ORGANIZATION
 from node.backend import NotReady
 from simulator.clients import Submission
 from simulator.cluster import Cluster
+from simulator.consortium import administrator_id
 from storage import keyspace
 
 STEP_S_MIN: Final = 0.1
@@ -41,7 +43,7 @@ class Administrators:
     def new_proposal(self) -> bytes:
         """Returns an unused proposal ID, which belongs to a random member."""
         proposer = self._rng.choice(self._cluster.consortium.names)
-        proposal = member_owned(len(self._proposers).to_bytes(16), proposer)
+        proposal = owned(len(self._proposers).to_bytes(16), administrator_id(proposer))
         self._proposers[proposal] = proposer
         return proposal
 

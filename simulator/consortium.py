@@ -7,7 +7,7 @@ from typing import Final
 
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import ENCRYPTION_KEY_BYTES, ENCRYPTION_SUITE, EncryptionKey, SigningKey
-from chain.ownership import attachment_hash
+from chain.ownership import attachment_hash, owned
 from chain.readiness import SignedReadiness
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
 from chain.transport import sign_transport_owner, transport_certificate
@@ -66,7 +66,7 @@ class Consortium:
 
     def administrator(self, member: str) -> tuple[bytes, SigningKey]:
         """Returns the principal ID and the signing key of the administrator of `member`."""
-        return _principal(member), self._administrators[member]
+        return administrator_id(member), self._administrators[member]
 
     def transaction(
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
@@ -87,7 +87,7 @@ class Consortium:
     ) -> bytes:
         """Returns a signed transaction with `count` actions. `make` builds each action from a new
         ID of the sender. By default, each registers a new principal."""
-        ids = [member_owned(self._next_nonce(), sender) for _ in range(count)]
+        ids = [owned(self._next_nonce(), administrator_id(sender)) for _ in range(count)]
         actions = [make(each) if make else enroll_action(each, sender) for each in ids]
         return self.transaction(sender, now_ms, *actions)
 
@@ -95,7 +95,7 @@ class Consortium:
         """Returns a signed transaction and the attachment of `size` bytes that it references."""
         nonce = self._next_nonce()
         content = (sha256(nonce).digest() * (size // 32 + 1))[:size]
-        digest = attachment_hash(content, organization_owner(sender))
+        digest = attachment_hash(content, administrator_id(sender))
         opening = CategoryOpen(organization_owner(sender), nonce, digest)
         refs = (AttachmentRef(digest, size),)
         return self._signed(sender, nonce, now_ms, (opening,), refs), content
@@ -122,7 +122,7 @@ class Consortium:
         valid_ms: int = VALID_MS,
     ) -> bytes:
         transaction = Transaction(
-            _principal(sender),
+            administrator_id(sender),
             nonce,
             now_ms + valid_ms,
             tuple(ACTION.encode(each) for each in actions),
@@ -151,7 +151,7 @@ def _transport_key(member: str) -> SigningKey:
     return SigningKey(member.encode().ljust(32, b"t"))
 
 
-def _principal(name: str) -> bytes:
+def administrator_id(name: str) -> bytes:
     return name.encode().ljust(16, b".")
 
 
@@ -170,7 +170,11 @@ def _genesis(
             name,
             "hospital",
             _ENCRYPTION,
-            (GenesisPrincipal(_principal(name), "administrator", administrator, _ENCRYPTION),),
+            (
+                GenesisPrincipal(
+                    administrator_id(name), "administrator", administrator, _ENCRYPTION
+                ),
+            ),
             node_entry(name, consensus) if consensus is not None else None,
             (f"952{index:04}",),
         )

@@ -85,8 +85,6 @@ def _play(tutorial: str, shell: Shell) -> Iterator[Step]:
             try:
                 printed = shell.check([_on_any_ledger(each)])
             except UnexpectedOutputError as error:
-                if "party.exists" in error.printed:
-                    continue  # The sample data or an earlier run has registered this member's GLN.
                 outcome = f"{error.printed}The tutorial expects:\n" + "\n".join(each.output)
                 yield Step(description, each.command, outcome, as_expected=False)
                 return

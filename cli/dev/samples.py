@@ -35,7 +35,7 @@ from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
-from ledger.ids import RANDOM_BYTES, device_of, member_owned
+from ledger.ids import device_of
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.custodians import CustodiansName
 from ledger.schema.goods import PartyRegister, ProductRegister
@@ -259,7 +259,8 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
         events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
         *stock_events(HOSPITAL, now_ms()),
     )
-    recall, report = (member_owned(os.urandom(RANDOM_BYTES), MANUFACTURER) for _ in range(2))
+    builder = (await users.session(MANUFACTURER + ADMINISTRATOR)).builder()
+    recall, report = builder.new_id(), builder.new_id()
     lot = names.lot(PRODUCT, PACKS["recalled"].lot)
     reports: list[Action] = [
         RecallOpen(recall, (lot,), outcomes=True, recall_class="II", note=None),

@@ -7,10 +7,12 @@ nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from hmac import compare_digest
 from typing import Final, NamedTuple, Protocol, TypeVar
+
+from msgspec import structs
 
 from chain.codec import Codec
 from chain.errors import InvalidMessage, MedlockError, Rejected
@@ -47,6 +49,7 @@ from ledger.rules import weight_of
 from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
+from ledger.supply.events.facts import facts_of
 
 T = TypeVar("T")
 Readers = tuple[str, ...]
@@ -241,11 +244,8 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
             if may_exist and not await _missing(ledger, await _prepare(ledger, [event])):
                 continue
         for substitute in options:
-            try:
+            with suppress(CaptureFailed):  # The caller reports the original failure.
                 await _commit(ledger, [substitute])
-            except CaptureFailed as failure:
-                recorded |= substitute is options[-1] and failure.code == EVENT_EXISTS
-            else:
                 recorded = True
                 break
     return recorded
@@ -341,14 +341,15 @@ def _match(each: _Pending, found: Sequence[Stored]) -> None:
         theirs = event_identity(document).declaration if declaration and document else None
         if theirs not in {None, canonical(declaration)}:
             continue
-        if difference := _difference(event, entry, document):
+        if difference := _difference(each, entry, document):
             raise CaptureFailed(Rejected(EVENT_EXISTS, "eventID", difference), event)
         each.captured = Captured(event, entry.event, is_new=False)
         return
 
 
-def _difference(event: PlannedEvent, entry: EventEntry, document: bytes | None) -> str:
-    """Describes how `event` differs from the one on the chain, or returns `""`."""
+def _difference(each: _Pending, entry: EventEntry, document: bytes | None) -> str:
+    """Describes how an event differs from the one on the chain, or returns `""`."""
+    event = each.planned
     if document is None:
         return "this wallet cannot read the event on the chain to compare it"
     if not is_same(event.document, document):
@@ -357,7 +358,23 @@ def _difference(event: PlannedEvent, entry: EventEntry, document: bytes | None) 
         return "the event on the chain was captured as binding"
     if event.tags and not any(compare_digest(each, entry.tag or b"") for each in event.tags):
         return "the event on the chain was captured for another patient, or for none"
+    if not _has_facts_of(each, entry, document):
+        return "the facts on the chain, such as the items or the receiver, differ from the event's"
     return ""
+
+
+def _has_facts_of(each: _Pending, entry: EventEntry, document: bytes) -> bool:
+    """Returns whether the ledger applied what `document` says. The ledger cannot read documents, so
+    a colleague can capture the right one with other facts."""
+    stored = replace(each, event=structs.replace(each.planned, document=document).parsed())
+    try:
+        # The event may predate the key that hides its serial numbers.
+        actions = stored.action(), replace(stored, product_keys={}).action()
+    except InvalidMessage:
+        return False  # No action can have these facts.
+    return entry.facts in {
+        facts_of(structs.replace(it, tag=entry.tag, vouched=entry.vouched)) for it in actions
+    }
 
 
 async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:

@@ -84,7 +84,8 @@ def as_intake(
             )
         )
     # The ID is public, so it is a keyed hash. The oldest key's tag survives key rotations.
-    record = intake_record(wallet.author, tags_of(wallet, "", sha256(file).hexdigest())[-1])
+    digest = tags_of(wallet, "", sha256(file).hexdigest())[-1]
+    record = intake_record(wallet.author, digest, wallet.principal)
     return (*(replace(each, file=file, record=record) for each in found[:1]), *found[1:])
 
 

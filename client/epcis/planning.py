@@ -213,7 +213,7 @@ def recordings(
     Goods that went to a patient or an outside customer are gone even if the event is rejected, and
     a recall must still find them. For such an event, the result is two recordings, of which only
     one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
-    whose ID derives from the content. If both IDs are taken, the event is already recorded.
+    whose ID derives from the content.
 
     If a report of temperatures or of unusable goods was rejected because of one item or a future
     date, the result is one binding observation of the goods. For other events, for intakes, and if

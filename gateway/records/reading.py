@@ -36,7 +36,7 @@ from gateway.records.permitted_periods import GroupKey
 from ledger.access import patient_queries
 from ledger.access.accesses import DEFERRABLE, REPEAT_MS, repeatable
 from ledger.access.decision import Actor, Decision
-from ledger.ids import new_case_id, owner_of
+from ledger.ids import gateway_owner, new_case_id, owner_of
 from ledger.schema.consent import ACCESS, AccessedContent, LocalLogEntry
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, RESEARCH
 from ledger.schema.record import RecordEntry
@@ -648,8 +648,8 @@ class AuditedReader:
     def _write_lines(
         self, claims: Sequence[AccessClaim], accessed_ms: int, repeats: bytes | None = None
     ) -> Unavailable | None:
-        # The organization owns these IDs, because a later gateway wallet may have to send them.
-        random, owner = self._chain.random, self._chain.owner
+        # A later gateway wallet may have to send these IDs, so they do not have this one's tag.
+        random, owner = self._chain.random, gateway_owner(self._chain.member)
         actions = [action_of(it, new_case_id(it.patient, random(16), owner)) for it in claims]
         try:
             self._local_log.follow(self._committed_local_log())

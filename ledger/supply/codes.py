@@ -37,7 +37,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Choose an end within 90 days, and post the notice again later if it still applies.",
         ),
         "party.exists": Explanation(
-            "This Global Location Number is already registered.",
+            "Another member has registered this Global Location Number.",
             "Check the number. Its owner or a regulator can run medlock supply party assign.",
         ),
         "product.exists": Explanation(

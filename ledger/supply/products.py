@@ -63,7 +63,9 @@ def register_party(request: Request, action: PartyRegister) -> None:
     is_assigned = _is_offered(known, organization)
     if not is_assigned:
         check_prefix(request.state, organization, f"414/{action.gln}", "gln")
-        if known is not None and (known.organization == organization or known.is_assigned):
+        if known is not None and known.organization == organization:
+            return  # A colleague may have come first.
+        if known is not None and known.is_assigned:
             raise Rejected("party.exists", "gln")
     PARTY.put(request.state, action.gln, entry=PartyEntry(organization, is_assigned))
 

@@ -16,7 +16,6 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
 from client.wallets.wallet import Wallet
-from ledger.ids import member_owned
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
@@ -186,8 +185,9 @@ async def fill(goods: Goods, present: int, target: int, progress: Callable[[str]
 async def recall_s(goods: Goods) -> float:
     """Returns the seconds from recalling the latest lot until the API lists who has stock of it."""
     lot = names.lot(goods.product, goods.lots[-1])
-    author, recall = goods.authors[MANUFACTURER], member_owned(os.urandom(16), MANUFACTURER)
+    author = goods.authors[MANUFACTURER]
     builder = TransactionBuilder(author.network, goods.administrator, os.urandom)
+    recall = builder.new_id()
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     built = _signed(builder)
     started = time.perf_counter()

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
 from chain.keys import Domain, EncryptionKey, SigningKey
-from chain.ownership import TAG_BYTES, owned
+from chain.ownership import owned
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from chain.types import SIGNATURE_BYTES
@@ -30,7 +30,12 @@ from client.wallets.wallet import Wallet
 from ledger.access.decision import target_of
 from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
-from ledger.ids import RECORD_TAG_BYTES, member_owned, organization_owner, restricted_category
+from ledger.ids import (
+    member_owned,
+    new_record_id,
+    organization_owner,
+    restricted_category,
+)
 from ledger.ownership import NEW_IDS
 from ledger.request import valid_keys
 from ledger.rules import RULES, attachments_of
@@ -291,12 +296,12 @@ def _with_own_id(action: Any, sender: Wallet) -> Any:
         for index, each in enumerate(card.principals):
             path = ("subject", "card", "principals", str(index), "id")
             action = _with_field(action, path, member_owned(each.id, card.id))
-    tag_bytes = RECORD_TAG_BYTES if field == "record" else TAG_BYTES
-    # The insider's wallet keeps its organization when it signs as a patient.
-    owner = sender.author if sender.kind in STAFF_KINDS else sender.principal
-    if field == "access":
-        owner = sender.principal  # Only a gateway may use its organization's access IDs.
-    return replace(action, **{field: owned(getattr(action, field), owner, tag_bytes)})
+    name = getattr(action, field)
+    if field == "record" and len(name) == 32:
+        # The insider's wallet keeps its organization when it signs as a patient.
+        author = sender.author if sender.kind in STAFF_KINDS else sender.principal
+        return replace(action, record=new_record_id(name[:16], name[16:], author, sender.principal))
+    return replace(action, **{field: owned(name, sender.principal)})
 
 
 def _with_field(value: Any, path: Sequence[str], new: bytes) -> Any:

@@ -27,6 +27,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from chain.ownership import owned
 from client.builder import Provision
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
@@ -37,7 +38,7 @@ from gateway.epcis.service.supply import DEFAULTS
 from gateway.keys.resealing import complete_due_changes
 from ledger.access.decision import target_of
 from ledger.access.patient_queries import accesses_of
-from ledger.ids import member_owned, organization_owner
+from ledger.ids import gateway_owner, organization_owner
 from ledger.rules import RULES
 from ledger.schema.care import EMERGENCY, ERASED_RECORD, TOMBSTONE
 from ledger.schema.consent import AccessedContent
@@ -122,11 +123,14 @@ class Scenario:
         self.sites = {A: harness.a, B: harness.b, WHOLESALER: await enter(third)}
         self.site = self.sites[self.role.member]
         liz, self.liz = await harness.liz()
-        chain, keyless = harness.a.gateway.chain, member_owned(hospitals.random(16), A)
+        chain, keyless = harness.a.gateway.chain, owned(hospitals.random(16), gateway_owner(A))
         newcomer = new_wallet("patient", None, hospitals.random)
-        newcomer = replace(newcomer, principal=member_owned(newcomer.principal, A))
+        newcomer = replace(newcomer, principal=owned(newcomer.principal, gateway_owner(A)))
         self.patients = (liz, keyless, newcomer.principal)
         self.me = new_wallet(self.role.kind, self.role.member, hospitals.random)
+        if self.role.is_leased:
+            leased = owned(self.me.principal, gateway_owner(self.role.member))
+            self.me = replace(self.me, principal=leased)
         as_patient = new_wallet("patient", None, hospitals.random)
         builder = chain.builder()
         builder.register_patient(card(as_patient), as_patient.signing_key, chain.recipient)

@@ -13,7 +13,14 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from chain.ownership import owned
-from ledger.ids import device_of, member_owned, organization_owner
+from ledger.ids import (
+    SUFFIX_BYTES,
+    device_of,
+    gateway_owner,
+    member_owned,
+    new_record_id,
+    organization_owner,
+)
 from ledger.ownership import check_ownership
 from ledger.prepare import prepare
 from ledger.rules import RULES, attachments_of
@@ -24,14 +31,17 @@ from ledger.schema.identity import (
     DELEGATION,
     PRINCIPAL,
     STAFF_KINDS,
+    KeyLease,
+    LeaseDelegate,
     PatientRegister,
     PrincipalEnroll,
     PrincipalEntry,
 )
+from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.state import decoded
 from tests.ledger.consent_harness import access
-from tests.ledger.edge_cases.harness import KINDS, ROLES, EdgeCaseHarness, Step
-from tests.ledger.edge_cases.owners import Owners
+from tests.ledger.edge_cases.harness import KINDS, ROLES, EdgeCaseHarness, Step, by
+from tests.ledger.edge_cases.owners import GATEWAY_IDS, Owners
 from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
 from tests.ledger.edge_cases.trials import tag_of
 from tests.ledger.edge_cases.values import locations_of, replaced
@@ -82,9 +92,8 @@ SHARED: Final = DECISIONS | {
     "verification.respond": "verification.answered",
     # These names belong to the organization.
     "category.open": "category.already_open",
-    "party.register": "party.exists",
+    "principal.enroll": "principal.exists",  # Administrators can replace any staff keys anyway.
     "product.register": "product.key_fixed",
-    "record.put": "record.exists",
     "supply.capture": "supply.event_exists",
 }
 """The victim's error for each action in which a colleague or a proxy can come first."""
@@ -121,9 +130,9 @@ class OwnedHarness(EdgeCaseHarness):
             for _, digest in attachments_of(action):
                 self.owners.attachments[digest] = owned(digest, sender)
         is_staff = entry.kind in STAFF_KINDS
-        return self.owners.tagged(
-            step, organization_owner(entry.organization) if is_staff else sender
-        )
+        author = organization_owner(entry.organization) if is_staff else sender
+        gateway = gateway_owner(entry.organization) if entry.gateway else None
+        return self.owners.tagged(step, author, gateway)
 
     def apply(self, step: Step) -> None:
         assert self.attempt(self.tagged(step)) == "ok", step
@@ -137,12 +146,14 @@ class OwnedHarness(EdgeCaseHarness):
         except InvalidMessage as error:
             return error.code
 
-    def add_twin(self, victim: str) -> None:
+    def add_twin(self, victim: str, *, has_gateway_id: bool) -> None:
         entry, sender = self.entry_of(victim), self.owners.sender(victim)
         entries, twin = self.state.entries, person(TWIN)
         is_patient = entry.kind == "patient"
         keys = (replace(entry.signing_keys[-1], public_key=key(TWIN).public),)
         cloned = replace(entry, kind="proxy" if is_patient else entry.kind, signing_keys=keys)
+        # The gateways on a member's card share their ids, so that one can replace another.
+        cloned = replace(cloned, gateway=entry.gateway and not has_gateway_id)
         entries[PRINCIPAL.key(twin)] = PRINCIPAL.encode(cloned)
         if is_patient:
             permissions = tuple(sorted(get_args(Permission)))
@@ -167,7 +178,8 @@ def in_own_name(step: Step, victim: bytes) -> Step:
 
 
 def races_against(harness: OwnedHarness, step: Step) -> Iterator[Race]:
-    harness.add_twin(step.sender)
+    has_gateway_id = any(isinstance(each, GATEWAY_IDS) for each in step.actions)
+    harness.add_twin(step.sender, has_gateway_id=has_gateway_id)
     assert harness.fork().attempt(step) == "ok", step
     home = harness.entry_of(step.sender).organization
     for name in {TWIN, *(f"{it}-{word}" for it in ROLES for word in KINDS)} - {step.sender}:
@@ -214,6 +226,48 @@ def test_victim_commits(races: list[Race], *, is_colleague: bool) -> None:
     assert lost == set((SHARED if is_colleague else SHARED_BY_MEMBERS).items()), (
         "if the action introduces an id, add it to NEW_IDS in ledger/ownership.py"
     )
+
+
+def test_each_name_has_one_sender_in_its_organization() -> None:
+    """Offers every form of a name to every colleague, in every action that could take it."""
+    harness, member, public = OwnedHarness(), "hospital-a", key("new").public
+    staff = {word: f"{member}-{word}" for word in KINDS} | {TWIN: TWIN}
+    harness.add_twin(staff["service"], has_gateway_id=True)
+    author, zeros = organization_owner(member), bytes(16)
+    harness.apply(
+        by(
+            staff["admin"],
+            *(LeaseDelegate(person(staff[it]), ("clinician",)) for it in ("service", TWIN)),
+        )
+    )
+    harness.apply(by(TWIN, CategoryOpen(author, zeros, b"seals".ljust(32))))
+
+    def takers(name: bytes) -> set[str]:
+        found = set()
+        for word, sender in staff.items():
+            own = owned(bytes(32), person(sender))
+            for action in (
+                CategoryOpen(author, author, name),
+                RecordPut(name, zeros, 0, own, own),
+                PrincipalEnroll(name, "device", public, ENCRYPTION),
+                KeyLease(name, "clinician", public, harness.timestamp_ms + 60_000),
+                PatientRegister(name, zeros, own),
+            ):
+                step = by(sender, action)
+                if harness.outcome(step) == "ok" and harness.fork().attempt(step) == "ok":
+                    found.add(word)
+        return found
+
+    assert takers(member_owned(bytes(32), member)) == set()
+    assert takers(member_owned(zeros, member)) == {"admin"}
+    assert takers(owned(zeros, gateway_owner(member))) == {"service"}
+    assert takers(new_record_id(author, zeros, author)) == {"service"}
+    for word in ("service", TWIN):
+        record = new_record_id(author, zeros, author, person(staff[word]))
+        assert takers(record) == {word}
+        assert not record.endswith(zeros[:SUFFIX_BYTES]), "a client-assigned id can be copied"
+    foreign = new_record_id(author, zeros, organization_owner("hospital-b"), person(TWIN))
+    assert takers(foreign) == set()
 
 
 def test_exceptions_give_no_way_to_take_an_id() -> None:

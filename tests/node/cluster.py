@@ -347,5 +347,5 @@ async def cluster(
 
 
 def hash_of(content: bytes, member: str = "hospital-a") -> bytes:
-    """Returns the hash of an attachment that belongs to `member`."""
-    return attachment_hash(content, organization_owner(member))
+    """Returns the hash of an attachment that belongs to the administrator of `member`."""
+    return attachment_hash(content, Cluster.principal(member))

@@ -21,7 +21,7 @@ from node.clock import next_block_ms
 from p2p.mesh import Channel
 from p2p.wire import BlockRange, CertifiedBlock, TransactionBatch, TransactionItem, encode
 from simulator.checks.observers import Observer
-from simulator.consortium import VALID_MS
+from simulator.consortium import VALID_MS, administrator_id
 from simulator.runtime.machine import Machine
 from simulator.simulation import Simulation
 
@@ -80,7 +80,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
         """Returns a transaction that names `content` as its attachment."""
         consortium, digest = (
             self.simulation.consortium,
-            attachment_hash(content, organization_owner("a")),
+            attachment_hash(content, administrator_id("a")),
         )
         nonce = consortium._next_nonce()
         opening = CategoryOpen(organization_owner("a"), nonce, digest)
@@ -89,7 +89,7 @@ class LoneValidator(AbstractContextManager["LoneValidator"]):
 
     def hold(self, content: bytes) -> None:
         """Stores `content` as an attachment on the node."""
-        self.node.parts.attachments.put(attachment_hash(content, organization_owner("a")), content)
+        self.node.parts.attachments.put(attachment_hash(content, administrator_id("a")), content)
 
     def pool(self, raw: bytes) -> Entry:
         """Gossips `raw` to the node and returns its mempool entry."""

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from chain.errors import InvalidMessage
+from chain.ownership import owned
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from ledger.actions import Action
 from ledger.ids import member_owned
@@ -25,7 +26,7 @@ from node.operator.software import warnings_of
 from p2p.mesh import Channel, PeerView
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
-from simulator.consortium import VALID_MS, enroll_action
+from simulator.consortium import VALID_MS, administrator_id, enroll_action
 from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
 from tests.support import next_version
@@ -49,7 +50,7 @@ class Voted(LoneValidator):
 
     def apply_proposal(self, subject: Subject) -> None:
         consortium = self.simulation.consortium
-        proposal = member_owned(consortium._next_nonce(), "a")
+        proposal = owned(consortium._next_nonce(), administrator_id("a"))
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
             signing = consortium.keys[member].newest

@@ -16,13 +16,13 @@ from chain.codec import Codec
 from chain.errors import InvalidMessage
 from chain.keys import Domain, SigningKey
 from chain.lineage import Checkpoint
+from chain.ownership import owned
 from chain.transaction import SIGNED, Approval
 from client.genesis_file import MemberList
 from client.verifier import NotVerified, verify_receipt, verify_state
 from consensus.messages import Prepare
 from ledger import queries
 from ledger.governance.queries import count_on, proposal, suspended_members
-from ledger.ids import member_owned
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
@@ -45,7 +45,7 @@ from node.operator.errors import (
 )
 from node.validators.lost_quorum import Adopted, Survivor, adopted_by, check_peers, record_seal
 from node.validators.sets import check_store
-from simulator.consortium import PARAMETERS
+from simulator.consortium import PARAMETERS, administrator_id
 from simulator.runtime.filters import Filter
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed
@@ -142,8 +142,8 @@ def test_survivors_commit_and_decide_proposals_again(network: Simulation) -> Non
         commit(network, "a", "b", raw=raw)
 
     back, again = (
-        member_owned(b"c is back".rjust(16), "a"),
-        member_owned(b"d is back".rjust(16), "a"),
+        owned(b"c is back".rjust(16), administrator_id("a")),
+        owned(b"d is back".rjust(16), administrator_id("a")),
     )
     propose(back, OrganizationReinstate("c"))
     assert proposal(state, back).status == "open", "one survivor is not a majority"
@@ -249,7 +249,7 @@ def test_adopted_block_may_already_remove_the_validator_that_is_gone() -> None:
     """The statement then changes no validator, so later lineages have only its parent."""
     with Simulation(2) as network:
         network.start()
-        name = member_owned(b"remove b".rjust(16), "a")
+        name = owned(b"remove b".rjust(16), administrator_id("a"))
         opening = ProposalOpen(name, ValidatorRemove("b", forced=True))
         for member, actions in (("a", [opening]), ("b", [])):
             actions.append(ProposalVote(name, "for", ()))

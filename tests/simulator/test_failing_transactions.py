@@ -27,7 +27,7 @@ from node.member import MemberNode
 from simulator.adversary import Adversary
 from simulator.clients import Submission
 from simulator.cluster import Violation
-from simulator.consortium import _principal
+from simulator.consortium import administrator_id
 from simulator.simulation import Simulation
 from storage.errors import StoreDamaged
 from tests.ledger.edge_cases.harness import EdgeCaseHarness
@@ -102,7 +102,7 @@ def examples(genesis_hash: bytes) -> dict[type[Record], Action]:
     for scenario in SCENARIOS:
         harness.state = DictState(founded.entries)
         action = harness.run_until_example(scenario(harness, "")).actions[-1]
-        action = Owners({})._tag(action, _principal("b"), organization_owner("b"))
+        action = Owners({})._tag(action, administrator_id("b"), organization_owner("b"))
         found[type(action)] = harness._resigned(action)
     return dict(found)
 

@@ -22,6 +22,7 @@ from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Prov
 from gateway.signin.staff_names import StaffNames
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX, check_delegated, may_lease
+from ledger.ids import gateway_owner
 from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
 from ledger.state import decoded
 from limits.table import FairTable
@@ -206,14 +207,14 @@ class StaffSessions:
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
         """Returns the principal ID for the provider's user `subject`. If that ID is taken, the next
-        in a derived sequence is used, because an administrator of this organization could enroll
-        it first."""
+        in a derived sequence is used, because a thief of the gateway's wallet may have used it."""
 
         def is_usable(candidate: bytes) -> bool:
             entry = queries.principal(self._chain.state, candidate)
             return entry is None or may_lease(entry, self._chain.member, kind)
 
-        ids = (owned(self._id(subject, kind, attempt), self._chain.owner) for attempt in count())
+        owner = gateway_owner(self._chain.member)
+        ids = (owned(self._id(subject, kind, attempt), owner) for attempt in count())
         return next(filter(is_usable, ids))
 
     def _id(self, *parts: str | int) -> bytes:

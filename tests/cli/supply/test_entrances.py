@@ -12,7 +12,12 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
+from msgspec.structs import replace
 
+from client.builder import TransactionBuilder
+from client.epcis.document import parse_document
+from client.epcis.planning import CaptureOptions, plan, recordings
+from client.wallets.wallet import new_wallet
 from ledger.ids import event_category
 from ledger.prepare import prepare
 from ledger.schema.goods import EVENT, EventEntry, SupplyCapture
@@ -149,6 +154,31 @@ def test_every_entrance_gives_the_same_result(
             found = error and error["code"] + (", recorded" if error.get("recorded") else "")
             assert found == expected, (entrance, error)
         assert stored(cli) == before + case.stored, entrance
+
+
+def test_same_document_with_other_facts_is_not_a_repeat(cli: SupplyCommands) -> None:
+    event = events_about(cli.delivered()[0])["ship"]
+    honest = TransactionBuilder.add
+
+    def diverted(builder: TransactionBuilder, action: SupplyCapture) -> None:
+        honest(builder, replace(action, receiver="wholesaler"))
+
+    with pytest.MonkeyPatch.context() as colleague:
+        colleague.setattr(TransactionBuilder, "add", diverted)
+        cli.capture(f"{US}-administrator", event)
+    for entrance, capture in ENTRANCES.items():
+        assert (capture(cli, event, {}) or {}).get("code") == "supply.event_exists", entrance
+
+
+def test_other_event_under_a_substitutes_id_is_not_a_recording(cli: SupplyCommands) -> None:
+    given = events_about(cli.delivered()[0])["give"] | {"eventID": "urn:own:given"}
+    parsed = parse_document(cli.document(given).read_bytes()).events
+    (planned,) = plan(parsed, CaptureOptions(), new_wallet("service", US, os.urandom))
+    for each in recordings(planned, "supply.no_tag", {}, AT_MS):
+        other = given | {"eventID": each.id, "bizStep": "inspecting", "disposition": "active"}
+        cli.capture(f"{US}-administrator", other)
+    error = by_command(cli, given, {})
+    assert (error["code"], bool(error.get("recorded"))) == ("supply.event_exists", False)
 
 
 def test_settings_do_not_apply_to_other_members(

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
-from client.wallets.wallet import card, new_wallet
+from client.wallets.wallet import new_wallet
 from gateway.signin.oidc.lapses import LapsedLeases
 from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
@@ -340,13 +340,15 @@ async def test_user_who_signs_in_repeatedly_evicts_only_their_own_sessions(
     assert (held["staff sessions"], await browser.renew()) == (SIGNING_KEYS_MAX + 1, "ok")
 
 
-async def test_administrator_who_squats_on_an_id_cannot_lock_the_user_out(
+async def test_thief_who_squats_on_an_id_cannot_lock_the_user_out(
     harness: Harness, browser: Browser
 ) -> None:
     sessions = harness.a.gateway.staff_sessions
     assert sessions is not None
-    builder = harness.builder(harness.a.staff["administrator"])
-    builder.enroll(replace(card(browser.wallet), id=sessions._principal("ada", "clinician")))
+    builder = harness.builder(harness.a.staff["service"])
+    builder.register_without_keys(
+        sessions._principal("ada", "clinician"), harness.a.gateway.chain.recipient
+    )
     await harness.finish(builder)
     await browser.sign_in()
 

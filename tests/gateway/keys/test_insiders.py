@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.ownership import owned
 from client.crypto.category import CategoryKey
 from client.crypto.sealing import new_private_key
 from client.errors import NotARecipient
@@ -14,7 +15,7 @@ from gateway.records.deferred import DeferredAccesses
 from gateway.records.local_log import LOG_FILE, LocalLog, LocalLogBroken
 from ledger import queries
 from ledger.access.local_log import EMPTY
-from ledger.ids import member_owned
+from ledger.ids import gateway_owner
 from ledger.schema.identity import PRINCIPAL, OrganizationRekey, PrincipalEnroll
 from node.backend import Busy
 from tests.gateway.following import Consumers, opens
@@ -62,6 +63,25 @@ async def test_gateway_never_writes_under_a_planted_key(
     assert entry.content.epoch == (2 if code == "ok" else 0)
     with pytest.raises(NotARecipient):
         opens(harness, insider, (await writer.key_for(owner)).name)
+
+
+async def test_write_commits_after_a_colleague_takes_its_epoch(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writer, insider = Consumers(harness, harness.a).writer, await enrolled(harness, "clinician")
+    first, submit = await writer.key_for(harness.a.chain.owner), harness.solo.submit_many
+    assert await plant_key(harness, insider, first) == "ok"
+
+    async def overtaken(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        builder = harness.builder(insider)
+        builder.open_next_epoch(replace(first.name, epoch=1), (recipient(insider),))
+        assert (await harness.finish(builder)).ok
+        return await submit(*arguments)
+
+    monkeypatch.setattr(harness.solo, "submit_many", overtaken)
+    await writer.put(first.name.owner, TEXT)
+    assert (await writer.key_for(first.name.owner)).name.epoch == 3
 
 
 async def test_gateway_does_not_write_under_another_gateways_key(harness: Harness) -> None:
@@ -113,7 +133,7 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     else:
         read = harness.a.local_log.pending(EMPTY)[0]
         log = LocalLog(harness.path, b"another key")
-        other = member_owned(read.access[:16] * 2, "hospital-a")
+        other = owned(read.access[:16] * 2, gateway_owner("hospital-a"))
         log.append([replace(read, access=other, purpose="PUBHLTH")], 1)
         stolen = harness.hospitals.staff["hospital-a"]["service"]
         assert (await harness.submit(stolen, *log.pending(EMPTY))).ok

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.ownership import owned
 from client.builder import ProxyScope
 from client.crypto.category import open_category_key
 from client.errors import NotARecipient, Tampered
@@ -16,7 +17,7 @@ from gateway.records.writing import Destination, NewPatient
 from gateway.signin.staff_names import ReaderIntroducer
 from ledger.access import patient_queries
 from ledger.identity import changes
-from ledger.ids import member_owned
+from ledger.ids import gateway_owner
 from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import decoded
@@ -79,7 +80,7 @@ async def replaced(harness: Harness, old: Wallet) -> Wallet:
 async def test_first_keys_open_other_authors_records_only_after_the_wait(
     harness: Harness,
 ) -> None:
-    pseudonym = member_owned(harness.anna.principal, "hospital-a")
+    pseudonym = owned(harness.anna.principal, gateway_owner("hospital-a"))
     harness.anna = replace(harness.anna, principal=pseudonym)
     anna, doctor = harness.anna, harness.a.clinician
     (harness.path / "staff.toml").write_text(f'{doctor.principal.hex()} = "Dr Ada Blum"')

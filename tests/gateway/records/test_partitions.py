@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from chain.errors import Rejected
+from chain.ownership import owned
 from client.builder import Provision
 from client.wallets.wallet import Wallet, recipient
 from gateway.core.errors import ReadError
@@ -14,7 +15,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.local_log import EMPTY
 from ledger.actions import Action
-from ledger.ids import member_owned, restricted_category
+from ledger.ids import restricted_category
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove, ErasureRequest
 from ledger.schema.consent import AccessEntry
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen, ProposalVote
@@ -98,7 +99,7 @@ class Partition:
         await self.commit(self.staff["administrator"], ErasureApprove(case))
 
     async def lower_limits(self) -> None:
-        proposal = member_owned(self.random.randbytes(16), "hospital-a")
+        proposal = owned(self.random.randbytes(16), self.staff["administrator"].principal)
         lowest = ParameterValue("actions_max", 64), ParameterValue("transaction_weight_max", 1_024)
         administrator = self.staff["administrator"]
         await self.commit(administrator, ProposalOpen(proposal, ParametersChange(lowest)))

@@ -10,12 +10,15 @@ from chain.ownership import owned
 from ledger.actions import Action
 from ledger.ids import derived_categories, new_record_id
 from ledger.ownership import NEW_IDS
-from ledger.schema.consent import ProxyAppoint
+from ledger.schema.consent import AccessLog, ProxyAppoint
+from ledger.schema.identity import KeyLease, PatientRegister, PrincipalEnroll
 from ledger.schema.record import RecordPut
 from tests.ledger.edge_cases.harness import Step
 from tests.ledger.harness import key, person
 
 ID_LENGTHS = (16, 32, 40, 48)
+GATEWAY_IDS = (AccessLog, KeyLease, PatientRegister, RecordPut)
+"""The actions whose ids a gateway does not tie to its wallet."""
 
 
 class Owners:
@@ -54,21 +57,31 @@ class Owners:
             case _:
                 return value
 
-    def tagged(self, step: Step, author: bytes) -> Step:
-        """Returns `step` with owner tags. `author` is the id under which its sender writes."""
+    def tagged(self, step: Step, author: bytes, gateway: bytes | None = None) -> Step:
+        """Returns `step` with the tags that real clients use. `author` is the id under which its
+        sender writes, and `gateway` is the `gateway_owner` of a sender that is a gateway."""
         sender = self.sender(step.sender)
         self._signers.setdefault(step.sender, (sender, key(step.sender)))
-        return step._replace(actions=tuple(self._tag(it, sender, author) for it in step.actions))
+        return step._replace(
+            actions=tuple(self._tag(it, sender, author, gateway) for it in step.actions)
+        )
 
-    def _tag(self, action: Action, sender: bytes, author: bytes) -> Action:
+    def _tag(
+        self, action: Action, sender: bytes, author: bytes, gateway: bytes | None = None
+    ) -> Action:
         result, field = self.replaced(action), NEW_IDS.get(type(action))
         if field is None or (isinstance(action, ProxyAppoint) and action.keys is None):
             return result
         name = getattr(result, field)
         if len(name) not in ID_LENGTHS:
             return result
-        is_record = isinstance(action, RecordPut) and len(name) == 32
-        tagged = new_record_id(name[:16], name[16:], author) if is_record else owned(name, sender)
+        if isinstance(action, RecordPut) and len(name) == 32:
+            tagged = new_record_id(name[:16], name[16:], author, None if gateway else sender)
+        elif isinstance(action, PrincipalEnroll):
+            tagged = owned(name, author)
+        else:
+            is_stable = isinstance(action, GATEWAY_IDS)
+            tagged = owned(name, gateway if gateway and is_stable else sender)
         if _is_random(name):
             self.learn(getattr(action, field), tagged)
         return replace(result, **{field: tagged})

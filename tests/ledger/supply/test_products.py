@@ -34,8 +34,10 @@ def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
     assert items.organization_at(chain.state, GLN) == "pharmacy"
     assert items.organization_at(chain.state, "0" * 13) is None
-    for who, code in (("hospital", "supply.foreign_prefix"), ("pharmacy", "party.exists")):
-        assert chain.submit(f"{who}-service", PartyRegister(GLN)) == Result(code, "actions[0].gln")
+    assert chain.submit("hospital-service", PartyRegister(GLN)) == Result(
+        "supply.foreign_prefix", "actions[0].gln"
+    )
+    assert chain.submit("pharmacy-service", PartyRegister(GLN)) == OK
 
 
 def test_administrators_and_services_register(chain: SupplyHarness) -> None:

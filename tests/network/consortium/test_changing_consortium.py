@@ -19,7 +19,6 @@ from chain.receipt import RECEIPT, verify_receipt
 from client.errors import ApiError
 from client.genesis_file import load_genesis
 from client.transport import Request
-from ledger.ids import organization_owner
 from ledger.schema.consortium import ProposalOpen, ProposalVote
 from ledger.schema.identity import PRINCIPAL, PrincipalEnroll
 from testnet.plan import free_ports
@@ -48,14 +47,14 @@ class WardEnroll(PrincipalEnroll, frozen=True, tag="principal.enroll"):
     ward: int
 
 
-def additions() -> tuple[WardEnroll, ProposalOpen, ProposalOpen, BulletinPost]:
+def additions(sender: bytes) -> tuple[WardEnroll, ProposalOpen, ProposalOpen, BulletinPost]:
     """Returns actions that use the next version's field, parameter, role and action."""
     parameter = change("bulletins", bulletins_max=5)
     role = joining("biobank", card_of("biobank", "biobank"))
     return (
         WardEnroll(*astuple(enrollment()), 7),
-        replace(parameter, proposal=owned(parameter.proposal, organization_owner(B))),
-        replace(role, proposal=owned(role.proposal, organization_owner(B))),
+        replace(parameter, proposal=owned(parameter.proposal, sender)),
+        replace(role, proposal=owned(role.proposal, sender)),
         BulletinPost(bytes(32)),
     )
 
@@ -209,7 +208,7 @@ async def test_a_partial_upgrade_activates_nothing_and_can_be_rolled_back(
         assert "rules.not_ready" in rejected.err
         assert "medlock consortium rules show to see who must upgrade" in rejected.err
 
-        enrolled, *others = additions()
+        enrolled, *others = additions(consortium.administrator(B).principal)
         for action in (enrolled, replace(enrolled, ward=0), replace(enrolled, ward=-1), *others):
             rejections = []
             for name in (A, MANUFACTURER):
@@ -255,7 +254,7 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
             consortium.start(WHOLESALER, again)
         await consortium.wait_for_height(first, *NODES, NEW)
         assert "starting from genesis" not in consortium.log(WHOLESALER).partition(needs)[2]
-        enrolled, proposed, *others = additions()
+        enrolled, proposed, *others = additions(consortium.administrator(B).principal)
         height = await consortium.submit(WHOLESALER, B, enrolled, proposed, *others)
         opened = {"height": height, "proposal": proposed.proposal.hex()}
         await consortium.vote(opened, A, B, MANUFACTURER, NEW)

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from chain.ownership import owned
 from client.errors import ApiError
-from ledger.ids import member_owned
 from testnet.plan import free_ports
 from tests.ledger.governance_harness import suspension
 from tests.network.consortium.harness import MANUFACTURER, OLD_VERSION, WHOLESALER, A, B, Consortium
@@ -33,7 +33,8 @@ async def test_restored_member_reads_its_old_records_and_the_thief_is_locked_out
     written = await consortium.run_as(A, "record", "put", SAMPLE)
     record = next(each["id"] for each in written["records"] if each["type"] == "Observation")
     organization = ("consortium", "organization")
-    proposal = replace(suspension("stolen", A), proposal=member_owned(bytes(16), B))
+    name = owned(bytes(16), consortium.administrator(B).principal)
+    proposal = replace(suspension("stolen", A), proposal=name)
     height = await consortium.submit(B, B, proposal)
     opened = {"proposal": proposal.proposal.hex(), "height": height}
     await consortium.vote(opened, B, MANUFACTURER, WHOLESALER)

@@ -35,7 +35,7 @@ def test_each_demo_plays_its_tutorial_and_can_be_repeated(shell: Shell) -> None:
             each.command.split()[:2]
             for block in console_blocks((ROOT / "docs" / page).read_text("utf-8"))
             for each in block
-            if not each.command.startswith(("medlock testnet", "medlock supply party register"))
+            if not each.command.startswith("medlock testnet")
         ]
         played = [(each["step"], each["command"].split()[:2]) for each in again["steps"]]
         assert played == list(enumerate(documented, 1))

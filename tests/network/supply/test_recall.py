@@ -11,7 +11,6 @@ from client import endpoints
 from client.api import Client
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.errors import ApiError
-from ledger.ids import member_owned
 from ledger.schema.quality import RecallOpen
 from testnet.bench.measures import load
 from testnet.bench.supply import MANUFACTURER, Goods
@@ -109,9 +108,10 @@ async def test_a_recall_names_all_holders_and_blocks_dispensing(
     loose = shipments.packs[-1]
     assert await shipments.dispense(loose[0], "hospital-b") == "ok"
 
-    recall, lot = member_owned(random_bytes(16), MANUFACTURER), names.lot(goods.product, LOT)
+    lot = names.lot(goods.product, LOT)
     officer = network.wallet(f"{MANUFACTURER}-administrator")
     builder = TransactionBuilder(goods.authors[MANUFACTURER].network, officer, random_bytes)
+    recall = builder.new_id()
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     await goods.commit(MANUFACTURER, builder.sign(now_ms() + 600_000))
     async with operating(goods.testnet, MANUFACTURER, TIMEOUT_S) as transport:

@@ -18,7 +18,7 @@ from node.blocks.admission import (
     Outcome,
     is_light,
 )
-from simulator.consortium import enroll_action
+from simulator.consortium import administrator_id, enroll_action
 from tests.node.lone_validator import LoneValidator
 
 
@@ -76,7 +76,7 @@ def test_inline_attachments_must_be_named_and_within_the_size_limit(strict: bool
 def test_attachment_must_have_the_declared_size() -> None:
     with LoneValidator() as one:
         digest, consortium = (
-            attachment_hash(b"sealed", organization_owner("a")),
+            attachment_hash(b"sealed", administrator_id("a")),
             one.simulation.consortium,
         )
         opening = CategoryOpen(organization_owner("a"), bytes(16), digest)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from chain.block import Block, transaction_root
 from chain.ownership import attachment_hash
 from chain.transaction import SIGNED, AttachmentRef, SignedTransaction
-from ledger.ids import new_case_id, organization_owner
+from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen
 from ledger.schema.goods import PartyRegister
 from ledger.schema.identity import PrincipalEnroll
@@ -24,6 +24,7 @@ from node.blocks.authentication import check_body
 from node.blocks.execution import Executed, InvalidBlock
 from node.blocks.proposals import TIMEOUTS_MAX
 from p2p.wire import TransactionBatch, TransactionItem
+from simulator.consortium import administrator_id
 from tests.ledger.planted import plant, raising
 from tests.node.lone_validator import LoneValidator
 from tests.support.signatures import BLANK_SIGNATURE
@@ -93,7 +94,7 @@ def timestamp_beyond_clock_skew(one: LoneValidator, faulty: bool) -> Executed:
 @rejected_as("block.time_off")
 def emergency_in_a_feigned_standstill(one: LoneValidator, faulty: bool) -> Executed:
     at_ms = one.node.engine.tip.header.timestamp_ms + (1 if faulty else 2)
-    owner = organization_owner("a")
+    owner = administrator_id("a")
     note = AttachmentRef(attachment_hash(b"note", owner), 4)
     opening = EmergencyOpen(new_case_id(bytes(16), bytes(16), owner), (), note.hash)
     raw = one.simulation.consortium._signed("a", bytes(16), one.now_ms, (opening,), (note,))
@@ -210,7 +211,7 @@ def attachment_from_earlier_block(one: LoneValidator, faulty: bool) -> Executed:
     one.pool(raw)
     if faulty:
         one.node.parts.attachments.mark_committed(
-            [attachment_hash(b"sealed", organization_owner("a"))]
+            [attachment_hash(b"sealed", administrator_id("a"))]
         )
     return validate(one, one.executed(raw).block)
 

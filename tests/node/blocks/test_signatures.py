@@ -18,6 +18,7 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal, Member
 from chain.keys import Domain, SigningKey
+from chain.ownership import owned
 from chain.readiness import Readiness, sign_readiness
 from chain.transaction import (
     BODY,
@@ -57,7 +58,7 @@ from ledger.schema.consortium import (
 from node.blocks.authentication import check_prepared, checks
 from p2p import wire
 from p2p.mesh import Channel
-from simulator.consortium import node_entry
+from simulator.consortium import administrator_id, node_entry
 from tests.fuzz.strategies import all_codecs
 from tests.ledger.harness import ENCRYPTION
 from tests.node.lone_validator import OTHERS, LoneValidator
@@ -238,8 +239,10 @@ class Peers:
         new_staff = (GenesisPrincipal(restored, "administrator", founder.public, ENCRYPTION),)
         new_card = sign_card(Member("e", "E", "clinic", ENCRYPTION, new_staff, None), [founder])
         actions: tuple[Action, ...] = (
-            ProposalOpen(member_owned(bytes(16), "a"), OrganizationAdmit(card)),
-            ProposalOpen(member_owned(bytes(16), "a"), OrganizationRestore("e", new_card)),
+            ProposalOpen(owned(bytes(16), administrator_id("a")), OrganizationAdmit(card)),
+            ProposalOpen(
+                owned(bytes(16), administrator_id("a")), OrganizationRestore("e", new_card)
+            ),
             ProposalRecount(bytes(16), (ready[2],)),
             NodeAnnounce(node, ready[0], sign_transport_owner(transport, self.genesis_hash, "a")),
             ProposalVote(bytes(16), "for", (ready[1],)),

@@ -6,10 +6,10 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from chain.ownership import attachment_hash
+from chain.ownership import attachment_hash, owned
 from chain.transaction import AttachmentRef
 from consensus.messages import Packet
-from ledger.ids import member_owned, organization_owner
+from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from node.member import KEPT_S_MIN, REANNOUNCE_S
 from node.network import replication
@@ -27,7 +27,7 @@ from p2p.wire import (
     encode,
 )
 from simulator.adversary import Adversary
-from simulator.consortium import VALID_MS
+from simulator.consortium import VALID_MS, administrator_id
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
 from storage.attachments import AttachmentStore
@@ -102,7 +102,7 @@ def nothing(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> 
 def transactions(simulation: ScriptedSimulation, adversary: AttachmentWithholder) -> None:
     """Sends 100 transactions that each reference 60 nonexistent attachments."""
     for _ in range(100):
-        digests = [member_owned(each, adversary.me) for each in invented(adversary, 60)]
+        digests = [owned(each, administrator_id(adversary.me)) for each in invented(adversary, 60)]
         nonce = adversary.rng.randbytes(16)
         owner = organization_owner(adversary.me)
         raw = simulation.consortium._signed(
@@ -151,7 +151,7 @@ def upload_s(
         simulation.begin()
         simulation.crash(late)
         raw, content = simulation.consortium.with_attachment(first, simulation.now_ms, LARGE)
-        digest = attachment_hash(content, organization_owner(first))
+        digest = attachment_hash(content, administrator_id(first))
         store(simulation, first).put(digest, content)
         simulation.machines[first].process.backend.uploaded(digest, LARGE)
         simulation.until(lambda: store(simulation, second).has(digest), 20)

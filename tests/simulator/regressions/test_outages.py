@@ -13,9 +13,8 @@ from msgspec.structs import replace
 from chain.certificate import Commit
 from chain.ownership import attachment_hash
 from consensus.messages import Prepare
-from ledger.ids import organization_owner
 from simulator.clients import Submission
-from simulator.consortium import PARAMETERS
+from simulator.consortium import PARAMETERS, administrator_id
 from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
@@ -61,7 +60,7 @@ OUTAGES = (partition, power_cut, restarts)
 def uploaded(simulation: ScriptedSimulation, name: str, size: int) -> tuple[Submission, bytes]:
     """Submits a transaction with an attachment of `size` bytes; returns it and the hash."""
     raw, content = simulation.consortium.with_attachment(name, simulation.now_ms, size)
-    digest = attachment_hash(content, organization_owner(name))
+    digest = attachment_hash(content, administrator_id(name))
     if size <= SMALL:
         return simulation.submit(name, raw=raw, attachments=(content,)), digest
     process = simulation.machines[name].process
@@ -146,7 +145,7 @@ def test_attachment_is_kept_while_its_transaction_is_pending(
         )
         author, later_ms = simulation.roles[0], simulation.now_ms + 4 * HOUR_MS
         raw, content = simulation.consortium.with_attachment(author, later_ms, LARGE)
-        digest = attachment_hash(content, organization_owner(author))
+        digest = attachment_hash(content, administrator_id(author))
         simulation.machines[author].process.node.parts.attachments.put(digest, content)
         submission = simulation.submit(author, raw=raw)
         simulation.until(lambda: submission.id != b"", 10)

@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from chain.ownership import owned
 from client.writing import organization_recipient
 from ledger import queries
-from ledger.ids import member_owned
 from ledger.schema.goods import EVENT, ITEM, ProductRegister
 from ledger.schema.quality import RecallOpen
 from ledger.state import decoded
@@ -70,10 +70,11 @@ class Market:
 
     async def recall(self, *scope: str) -> str:
         """A recalls lots or products; returns the recall's ID."""
+        sender = self.harness.a.staff["administrator"]
         action = RecallOpen(
-            member_owned(random_bytes(16), "hospital-a"), tuple(sorted(scope)), True, "I", None
+            owned(random_bytes(16), sender.principal), tuple(sorted(scope)), True, "I", None
         )
-        await self.harness.submit(self.harness.a.staff["administrator"], action)
+        await self.harness.submit(sender, action)
         return action.recall.hex()
 
     async def patients(self, recall: str, candidates: Iterable[str], limit: int = 50) -> list[Any]:

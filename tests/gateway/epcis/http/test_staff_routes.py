@@ -6,15 +6,14 @@ from typing import Any
 
 import pytest
 
+from chain.ownership import owned
 from gateway.http.recalls import CANDIDATES_MAX
-from ledger.ids import member_owned
 from ledger.schema.quality import RecallOpen
 from testnet.goods import events
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning
 from tests.gateway.http.harness import Reply
 
-RECALL = member_owned(bytes(16), "hospital-a")
 PATIENT = "CANARY, bed 12"
 
 
@@ -25,12 +24,16 @@ async def deliver(market: Market) -> None:
     await market.b.captured(events.receiving(B, [PACK], AT_MS))
 
 
+def recall_id(market: Market) -> bytes:
+    return owned(bytes(16), market.harness.a.staff["administrator"].principal)
+
+
 async def recall(market: Market) -> None:
     """Opens a recall whose note is sealed only to hospital B."""
     harness = market.harness
     builder = harness.builder(harness.a.staff["administrator"])
     note = builder.note("Glass", builder.sender.author, (harness.b.gateway.chain.recipient,))
-    builder.add(RecallOpen(RECALL, (f"01/{PRODUCT}",), False, "I", note))
+    builder.add(RecallOpen(recall_id(market), (f"01/{PRODUCT}",), False, "I", note))
     await harness.finish(builder)
 
 
@@ -80,7 +83,7 @@ async def test_invalid_code_gets_no_verdict(market: Market) -> None:
 async def test_recall_note_is_readable_only_by_its_recipients_staff(market: Market) -> None:
     await deliver(market)
     add_visitor(market)
-    path = f"recalls/{RECALL.hex()}/note"
+    path = f"recalls/{recall_id(market).hex()}/note"
     assert (await ask(market.b, path)).status == 404
     await recall(market)
     assert (await ask(market.b, path)).document == {"text": "Glass"}
@@ -95,7 +98,7 @@ async def test_matching_recall_patients_requires_patient_search_scope(
     add_visitor(market)
     given = events.document([events.dispensing(B, [PACK], AT_MS)], AT_MS)
     await market.b.post("/events", given, headers={"Medlock-Patient": PATIENT})
-    path = f"recalls/{RECALL.hex()}/patients"
+    path = f"recalls/{recall_id(market).hex()}/patients"
     body = {"patients": [*map(str, range(CANDIDATES_MAX - 1)), PATIENT]}
     assert (await ask(market.b, path, body=body)).status == 404
     await recall(market)
