@@ -34,6 +34,7 @@ from client import endpoints
 from client.errors import ApiError
 from client.scanned import Scanned
 from ledger.ids import organization_owner
+from ledger.schema.goods import ClaimDecide
 from ledger.schema.quality import (
     ExcursionDispose,
     QuarantineLift,
@@ -475,3 +476,21 @@ async def verifications_command(session: Session) -> None:
         verdict=lambda each: each["verdict"] or "pending",
     )
     await print_goods(session, {"verifications": found}, text)
+
+
+@click.command()
+@click.argument("decision", type=click.Choice(("uphold", "dismiss")))
+@click.argument("member")
+@click.argument("claims", nargs=-1, required=True, type=hex_id(32))
+@administrator_command
+async def claim(session: Session, decision: str, member: str, claims: tuple[bytes, ...]) -> None:
+    """Decide MEMBER's claims to goods that another member took in first, as a regulator.
+
+    `medlock supply alerts` lists the claims. Once they are upheld, MEMBER gets the goods by
+    capturing its supplier's file again. A member can dismiss its own claims.
+    """
+    builder = session.builder()
+    for each in dict.fromkeys(claims):
+        builder.add(ClaimDecide(member, each, decision == "uphold"))
+    made = await session.submit(builder, decision=decision)
+    print_document(made, f"decision recorded at height {made['height']}")

@@ -26,6 +26,8 @@ ALERTS: Final = {
     "recall.exported": "outside customers have recalled goods: see medlock supply recall customers",
     "shipment.unannounced": "goods arrived, but their sender has not captured the shipping",
     "export.taken_in": "another member took in goods that you sold outside the consortium",
+    "intake.contested": "the first member claims goods that the second took in: ask a regulator",
+    "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",
     "recall.unclear": (
         "the recall covers too many lots for the node to check: check your stock yourself"
     ),

@@ -46,7 +46,7 @@ from client.fhir_json import canonical
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet
 from ledger.rules import weight_of
-from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
+from ledger.schema.goods import EVENT_NUMBER, EventContent, EventEntry, SupplyCapture
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
@@ -56,6 +56,7 @@ Readers = tuple[str, ...]
 """The members that may read a private event, which is one with the visibility `parties`."""
 
 EVENT_EXISTS: Final = "supply.event_exists"
+CONTESTED: Final = "supply.contested"
 _STALE_KEY: Final = ("category.epoch_", "category.already_open")
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
 _FEWER: Final = "split the document, or post it with GS1-Capture-Error-Behaviour: proceed"
@@ -218,15 +219,21 @@ async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
 
 async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outcome:
     """Commits those of `events` that are not on the chain yet, and stops at the first transaction
-    that is rejected. Only errors such as a timeout are raised. After one, call it again."""
+    that is rejected. A contested intake is recorded to its end. Only errors such as a timeout are
+    raised. After one, call it again."""
     outcome, first = Outcome(), events[0]
-    try:
-        for step in transactions(events):
+    for step in transactions(events):
+        try:
             outcome.captured += await _commit(ledger, with_file(events, step))
-    except CaptureFailed as failure:
-        rejected = events[len(outcome.captured) :]
-        failure.recorded = await _substitute(ledger, rejected, failure.code)
-        outcome.failure = failure
+        except CaptureFailed as failure:
+            if failure.code == CONTESTED and first.record is not None:
+                failure.recorded = True
+                outcome.failure = outcome.failure or failure
+                continue
+            rejected = events[len(outcome.captured) :]
+            failure.recorded = await _substitute(ledger, rejected, failure.code)
+            outcome.failure = failure
+            break
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
     return outcome
@@ -418,7 +425,15 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
         error.field = error.field[found.end() :]
         raise CaptureFailed(error, actions[int(found[1])].event) from None
     for each, captured in zip(pending, actions.values(), strict=True):
+        await _check_applied(ledger, captured)
         each.captured = captured
+
+
+async def _check_applied(ledger: Ledger, captured: Captured) -> None:
+    """Raises `CaptureFailed` if the ledger only recorded a committed intake, as a claim."""
+    event, key = captured.event, EVENT_NUMBER.key(captured.key, ledger.wallet.author, True)
+    if event.vouched and event.binding and await ledger.value(key, EVENT_NUMBER) is None:
+        raise CaptureFailed(Rejected(CONTESTED, "event"), event)
 
 
 @contextmanager

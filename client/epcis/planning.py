@@ -52,7 +52,7 @@ _ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY)
 """The prefixes of the error codes that concern an event's content, not its sender's permissions."""
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
-    *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container"),
+    *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container", "supply.contested"),
 )
 """The error codes that mean an event was rejected because of a single item or lot in it."""
 _MISDATED: Final = "supply.future_event"

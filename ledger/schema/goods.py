@@ -14,6 +14,7 @@ from ledger.schema.supply_fields import (
     EARLIER_DATES_MAX,
     EVENT_LOTS_MAX,
     MIXED_LOTS_MAX,
+    NAMES_MAX,
     OUTSIDE_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
@@ -211,8 +212,26 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
         return self.declaration is not None
 
 
+class ClaimDecide(Record, frozen=True, tag="claim.decide"):
+    """Decides a `claim` of `organization` to goods that another member took in first. If it is
+    `upheld`, capturing its event again annuls the other intake. Otherwise, the claim is deleted.
+
+    Sender: an administrator or auditor of a regulator or, to withdraw it, of `organization`.
+    """
+
+    organization: MemberId
+    claim: Hash
+    upheld: bool
+
+
 GoodsAction: TypeAlias = (
-    PartyRegister | ProductRegister | RegisterAssign | LotAmend | ProductShare | SupplyCapture
+    PartyRegister
+    | ProductRegister
+    | RegisterAssign
+    | LotAmend
+    | ProductShare
+    | SupplyCapture
+    | ClaimDecide
 )
 
 
@@ -394,6 +413,24 @@ class Content(Record, frozen=True):
     item_class: LotName
     pieces: Unsigned
     amount: Amount | None
+
+
+class ClaimEntry(Record, frozen=True):
+    """An intake event that was only recorded, because of earlier intakes by `rivals`. `subject` is
+    the first item or lot in conflict, and `goods` is what the event would have commissioned."""
+
+    member: MemberId
+    subject: Item
+    rivals: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=NAMES_MAX)]
+    claimed_ms: Milliseconds
+    goods: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
+    upheld: bool = False
+
+
+class ClaimedEntry(Record, frozen=True):
+    """The ID of a claim, which may have been closed since."""
+
+    claim: Hash
 
 
 class Span(Record, frozen=True):
@@ -636,6 +673,10 @@ EXPORT_RETURN: Final = Table(
 """Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has brought in from outside the consortium."""
+CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))
+"""Open claims. A claim's ID is the hash of its event's content."""
+CLAIMED: Final = Table("claimed/", ClaimedEntry, terminated("member") + text("item or class"))
+"""The claim in which a member named an item or lot."""
 TAKEN_IN: Final = Table("taken-in/", Vouch, terminated("exporter") + uint64("time") + text("class"))
 """Goods that one member shipped out of the consortium and another brought back in, by the exporting
 member, time and lot."""

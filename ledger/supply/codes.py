@@ -76,6 +76,14 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Register another GTIN with hidden serial numbers, or use plain serial numbers.",
         ),
+        "claim.not_permitted": Explanation(
+            "Only a regulator can decide a claim, and it cannot uphold its own.",
+            "Ask a regulator. To withdraw your own claim, dismiss it.",
+        ),
+        "claim.unknown": Explanation(
+            "The member has no open claim with this ID.",
+            "Check the member and the ID. `medlock supply alerts` lists the open claims.",
+        ),
         "product.not_manufacturer": Explanation(
             "Only manufacturers can register products.",
             "Ask the manufacturer to register the GTIN.",
@@ -101,6 +109,12 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "No action is needed, because the event has taken effect. To keep your own copy, "
                 "capture it as a recording, which does not change custody."
             ),
+        ),
+        "supply.contested": Explanation(
+            "Another member took in some of these goods first. Your intake is recorded as a claim, "
+            "which that member and the regulators can see, but it gives you no custody yet.",
+            "Set the goods aside, and show a regulator your supplier's file. Once the regulator "
+            "has upheld your claims (`medlock supply claim`), capture the file again.",
         ),
         "supply.declaration_differs": Explanation(
             "The error declaration does not match the event that it reverses.",

@@ -13,6 +13,8 @@ from msgspec.structs import replace
 
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
+    CLAIM,
+    CLAIMED,
     CONTAINER,
     EMPTIED,
     HELD_BY_CUSTODIAN,
@@ -23,6 +25,7 @@ from ledger.schema.goods import (
     LOT,
     PRODUCT,
     VOUCHED,
+    ClaimEntry,
     ContainerEntry,
     ItemEntry,
     LotEntry,
@@ -178,6 +181,12 @@ def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
     """Returns the product of a pack or lot, or None if it is not registered."""
     return PRODUCT.get(state, gtin_of(item_class))
+
+
+def claim_on(state: EntryReader, member: str, name: str) -> ClaimEntry | None:
+    """Returns the open claim of `member` that names an item or lot, or None."""
+    found = CLAIMED.get(state, member, name)
+    return None if found is None else CLAIM.get(state, member, found.claim)
 
 
 def origin_of(entry: ItemEntry) -> Origin:

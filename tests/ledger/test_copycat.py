@@ -65,7 +65,6 @@ DECISIONS: Final = {
 """Decisions on an existing entry, which a regulator or another member may also make."""
 SHARED_BY_MEMBERS: Final = DECISIONS | {
     "register.assign": "assignment.not_permitted",  # A regulator's offer overrides the owner's.
-    "supply.capture": "supply.captured_by_another",  # Goods from outside have no owner yet.
 }
 """The victim's error for each action in which another member can come first."""
 SHARED: Final = DECISIONS | {

@@ -145,6 +145,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.commission("manufacturer", pack("sold")).ok
     assert chain.ship("manufacturer", None, pack("sold")).ok
     assert chain.commission("hospital", pack("sold"), vouched=True).ok
+    assert chain.commission("pharmacy", pack("sold"), vouched=True).ok
     assert chain.commission("manufacturer", quantities=bulk).ok
     assert chain.ship("manufacturer", None, quantities=bulk).ok
     assert chain.receive("manufacturer", quantities=bulk, disposition="returned", vouched=True).ok

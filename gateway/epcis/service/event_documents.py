@@ -73,7 +73,9 @@ class EventDocuments:
                 sender = principal(state, each.sender)
                 assert sender is not None, "a committed transaction's sender is unknown"
                 member = sender.organization
-                found.append(event_number(state, each.key, member, binding=each.binding))
+                number = event_number(state, each.key, member, binding=each.binding)
+                # The ledger stores a contested intake as a recording.
+                found.append(number or event_number(state, each.key, member, binding=False))
         return [number for number in found if number is not None]
 
     async def open(

@@ -8,6 +8,8 @@ can take another's id, and a non-binding event cannot block a binding one.
 
 from typing import Final, assert_never
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.records.scopes import check_fresh
 from ledger.request import Request
@@ -20,8 +22,10 @@ from ledger.schema.goods import (
     SupplyCapture,
 )
 from ledger.schema.record import CATEGORY
+from ledger.supply.custody import claim_on
 from ledger.supply.events import (
     attaching,
+    claims,
     commissioning,
     finishing,
     implied,
@@ -50,6 +54,11 @@ applied after that change, so that the new goods and devices are taken into acco
 _REMOVING: Final = ("unpack", "detach")
 """Kinds of event that remove contents. Any quality hold that such an event reports is placed before
 the removal, so that the contents inherit it."""
+_LACKING: Final = (
+    *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
+    *("supply.in_transit", "supply.not_in_transit", "supply.not_enough"),
+)
+"""The rejections which say that the member does not have the goods."""
 
 _NOTHING: Final = NumberEntry(0)
 
@@ -66,9 +75,21 @@ def capture(request: Request, action: SupplyCapture) -> None:
     may_be_misdated = not action.binding and rule.who == "dispenser"
     if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")
+    if action.vouched and action.binding and not action.declares_error:
+        vouching.check_intake(context)
+        if claims.contest(context):
+            context = EventContext(
+                request, organization, replace(action, binding=False), rule, number
+            )
+            _check_new(context)
     try:
         reversed_event = _take(context)
-    except Rejected:
+    except Rejected as rejection:
+        request.state.discard()  # A half-applied event leaves containers that cannot be read.
+        lacking = claims.conflicts(context) if rejection.code in _LACKING else ()
+        if any(claim_on(request.state, organization, name) for name, _ in lacking):
+            # The member has openly claimed these goods, so this is no evidence of fraud.
+            raise Rejected("supply.contested", rejection.field) from None
         if action.binding and _is_captured_elsewhere(context):
             # Partners forward the files that they receive. That is harmless, and must not be
             # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
@@ -127,8 +148,6 @@ def _take(context: EventContext) -> int | None:
         context.settle()
         return number
     if context.action.binding:
-        if context.action.vouched:
-            vouching.check_intake(context)
         effect = context.rule.effect
         observing.skip_strays(context)
         if effect not in _ADDING:

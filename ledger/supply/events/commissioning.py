@@ -130,7 +130,7 @@ def uncommission(
             raise Rejected("supply.not_enough", f"{quantities_field}[{index}].amount")
     lots = list(dict.fromkeys([*pieces.pieces, *loose.amounts]))
     for item_class in lots:
-        _shrink(context, item_class, pieces, loose)
+        shrink(context, item_class, pieces, loose)
     if context.action.vouched:
         vouching.count_vouched(context, pieces, -1)
         vouching.count_vouched(context, loose, -1)
@@ -139,7 +139,8 @@ def uncommission(
     return lots
 
 
-def _shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally) -> None:
+def shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally) -> None:
+    """Subtracts `pieces` and `loose` amounts from a lot's commissioned totals."""
     lot = lot_of(context.state, item_class)
     assert lot is not None, "a commissioned pack's lot is missing from the state"
     count = 0 if lot.amount is None else millionths(lot.amount)
@@ -203,7 +204,7 @@ class _Commissioner:
         if found.status == "exported":
             vouching.take_exported(context, item, found)
         else:
-            vouching.claim_again(context, item, found)
+            vouching.check_own(context, found)
         if facts is not None and gtin_of(item):
             if found.entry.lot != class_of(gtin_of(item), facts):
                 raise Rejected("supply.lot_differs")

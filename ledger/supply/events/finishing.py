@@ -17,7 +17,7 @@ from ledger.authority import organization_of
 from ledger.schema.goods import ItemEntry
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-from ledger.supply.custody import custody_of, item_of, lot_of
+from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
 from ledger.supply.dispensings import add_dispensing, remove_dispensing
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
@@ -121,14 +121,15 @@ def _is_indexed(context: EventContext) -> bool:
 def _stated(context: EventContext) -> Tally:
     """Returns the goods that a record-only (non-binding) event lists, by lot.
 
-    Unknown goods are counted under their product, or under `ANY_GOODS` if they have no GTIN, so
-    that every recall that may concern them finds the event.
+    Unknown and claimed goods are counted under their product, or under `ANY_GOODS` if they have no
+    GTIN, so that every recall that may concern them finds the event.
     """
     given, parent = Tally(), context.action.parent
     # The ledger may not know that the listed items are in the container, so count both.
     for item in (*(() if parent is None else (parent,)), *names_in(context.action.items)):
         entry = item_of(context.state, item)
-        if entry is not None:
+        # The entry of a claimed item is another member's word, and may have a false lot.
+        if entry is not None and claim_on(context.state, context.organization, item) is None:
             context.tally(item, entry, given)
         elif item != parent or not (context.action.items or context.action.quantities):
             given.count(wider_class(item))

@@ -14,7 +14,6 @@ from ledger.schema.goods import (
     EMPTIED,
     HOLDING,
     PRODUCT,
-    SHIPMENT,
     TAKEN_IN,
     VOUCHED,
     EmptiedEntry,
@@ -22,13 +21,14 @@ from ledger.schema.goods import (
     ProductLabel,
     Vouch,
 )
-from ledger.schema.supply_fields import ClassQuantity
+from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
 from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import is_under
+from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import is_held_as_suspect, mark_suspect
 from ledger.supply.tallies import Tally
 
@@ -83,7 +83,7 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
     passes from the exporter, named in `found`, to the event's organization."""
     exporter = found.custodian
     for container in (*reversed(found.containers), item):
-        _break_up(context, container, exporter)
+        break_up(context, container, exporter, "exported")
     entry, goods = context.known(item), Tally()
     if entry.lot:
         context.tally(item, entry, goods)
@@ -94,18 +94,18 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
     context.before = "exported"
 
 
-def _break_up(context: EventContext, item: str, exporter: str) -> None:
-    """Empties a container that was shipped out of the consortium, when it or an item in it comes
-    back. The contents stay `exported`, so that only goods that the member lists come back."""
+def break_up(context: EventContext, item: str, member: str, status: Status) -> None:
+    """Empties a container to which `member` gave a final `status`, when it or an item in it comes
+    back. The contents keep that status, so that only goods that the event lists come back."""
     entry, container = context.known(item), context.container(item)
     if not container.children and not container.loose:
         return
     context.touch_containers((item,))
     emptied = EmptiedEntry(
-        exporter, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, "exported"
+        member, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, status
     )
     EMPTIED.put(context.state, item, container.generation, entry=emptied)
-    context.moves.pack(Tally(container.loose), ended(exporter, "exported"), -1)
+    context.moves.pack(Tally(container.loose), ended(member, status), -1)
     context.save_container(item, container.emptied())
     context.write(item, entry)
 
@@ -141,24 +141,21 @@ def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
         TAKEN_IN.put(context.state, exporter, context.now_ms, *goods.classes(), entry=entry)
 
 
-def claim_again(context: EventContext, item: str, found: Custody) -> None:
-    """Handles an item that arrives from outside the consortium while the ledger shows it inside.
-
-    `found` is its current custody. Nothing changes if the organization itself has the item. If it
-    once left the consortium and another member brought it back, one of the two members has a
-    counterfeit, so the item becomes suspect. Anything else is rejected.
-    """
-    member, vouch = context.organization, found.entry.vouch
-    if found.status != "active":
-        raise Rejected("supply.already_commissioned")
-    if found.custodian != member:
-        shipment = None if found.shipment is None else SHIPMENT.get(context.state, found.shipment)
-        if shipment is not None and shipment.receiver == member:
+def check_own(context: EventContext, found: Custody) -> None:
+    """Rejects the intake of an item that is inside the consortium, unless the member has it."""
+    if found.status != "active" or found.custodian != context.organization:
+        if found.status == "active" and may_hold(context.state, found.outer, context.organization):
             raise Rejected("supply.in_transit")
-        if vouch is None or vouch.exporter is None or vouch.member == member:
-            raise Rejected("supply.already_commissioned")
-        dispute(context, item, found)
+        raise Rejected("supply.already_commissioned")
     context.before = context.before or "active"
+
+
+def dispute_reimport(context: EventContext, found: Custody) -> None:
+    """Makes a claimed item suspect if it was exported, and another member has brought it back."""
+    was_exported = found.entry.vouch is not None and found.entry.vouch.exporter is not None
+    is_ours = may_hold(context.state, found.outer, context.organization)
+    if was_exported and found.status == "active" and not is_ours:
+        dispute(context, found.item, found)
 
 
 def dispute(context: EventContext, item: str, found: Custody) -> None:

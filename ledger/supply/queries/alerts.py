@@ -13,6 +13,7 @@ from chain.types import DAY_MS
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
+    CLAIM,
     DISPENSING_COUNT,
     EXPORT,
     HOLDING,
@@ -23,6 +24,7 @@ from ledger.schema.goods import (
     SHIPMENT_TO,
     TAKEN_IN,
 )
+from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     EXCURSION,
@@ -39,7 +41,7 @@ from ledger.supply.naming import is_class
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, lots_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, searched_lots
+from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, searched_lots
 
 ENTRIES_READ_MAX: Final = 1_000
 """A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
@@ -56,6 +58,8 @@ SupplyAlertKind = Literal[
     "recall.exported",
     "recall.unclear",
     "export.taken_in",
+    "intake.contested",
+    "intake.upheld",
     "shipment.overdue",
     "shipment.incomplete",
     "shipment.unannounced",
@@ -78,6 +82,8 @@ SupplyAlertKind = Literal[
   until it acknowledges the recall. `recall.unclear` means that there are too many lots to check.
 - `export.taken_in`: in the last 30 days, another member brought back goods that this one had
   shipped out of the consortium
+- `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
+  the members that took the goods in first, and the first item or lot in conflict.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -152,7 +158,11 @@ def _recalls(view: View, after: bytes) -> Found:
 
 def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
     recall = key[len(RECALL.prefix) :]
-    lots: dict[SupplyAlertKind, dict[str, None]] = {}
+    goods, has_more = claimed(view.state, recall, view.member)
+    lots: dict[SupplyAlertKind, dict[str, None]] = {
+        "recall.held": dict.fromkeys(each.item_class for each in goods),
+        "recall.unclear": dict.fromkeys(entry.scope if has_more else ()),
+    }
     for count, (_, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
         if count >= LOTS_READ_MAX:
             lots["recall.unclear"] = dict.fromkeys(entry.scope)
@@ -175,6 +185,7 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))
         for kind, found in lots.items()
+        if found
     )
 
 
@@ -289,6 +300,21 @@ def _taken_in(view: View, after: bytes) -> Found:
         yield key, (SupplyAlert("export.taken_in", lot, int.from_bytes(at_ms), details),)
 
 
+def _claims(view: View, after: bytes) -> Found:
+    viewer = ORGANIZATION.get(decoded(view.state), view.member)
+    is_regulator = viewer is not None and viewer.role == "regulator"
+    for key, raw in view.state.scan(CLAIM.prefix, after):
+        claim = CLAIM.decode(raw)
+        kind: SupplyAlertKind = "intake.upheld" if claim.upheld else "intake.contested"
+        parties = (claim.member, *claim.rivals)
+        name = key[len(CLAIM.prefix_for(claim.member)) :].hex()
+        alert = SupplyAlert(
+            kind, name, claim.claimed_ms, (*parties[: DETAILS_MAX - 1], claim.subject)
+        )
+        is_involved = is_regulator or view.member in parties or _has(view, claim.subject)
+        yield key, (alert,) if is_involved else ()
+
+
 def _has(view: View, subject: str) -> bool:
     """Returns True if `view.member` has the item `subject`, or any goods of that lot or product."""
     if not is_class(subject):
@@ -324,6 +350,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _suspects,
     _verifications,
     _taken_in,
+    _claims,
 )
 """The functions that find each kind of alert, in the order that alerts are listed. Page cursors
 store an index into this tuple. `alerts` expects recalls to be first."""

@@ -11,10 +11,12 @@ from typing import Final, Literal, NamedTuple, get_args
 from chain.codec import Record
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
+    CLAIM,
     DISPENSING,
     DISPENSING_COUNT,
     EVENT_NUMBER,
     LOT,
+    Content,
     DispensingEntry,
     EventEntry,
 )
@@ -33,6 +35,7 @@ from ledger.supply.usage import PIECE
 LOTS_READ_MAX: Final = 10_000
 """The maximum number of lots that a query reads for one recall. Beyond that, the result is cut
 short."""
+CLAIMS_READ_MAX: Final = 1_000
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 
@@ -174,7 +177,17 @@ def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
         yield key[len(prefix) :].decode("ascii"), DISPENSING_COUNT.decode(raw).number
 
 
-def progress_of(state: StateReader, recall: bytes) -> Overview:
+def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Content], bool]:
+    """Returns the recalled goods in a member's open claims, which are in no stock total, and
+    whether claims beyond `CLAIMS_READ_MAX` were left out."""
+    rows = list(islice(state.scan(CLAIM.prefix_for(member)), CLAIMS_READ_MAX + 1))
+    names = {each.item_class for _, each in covered(state, recall)} if rows else set()
+    goods = (each for _, raw in rows for each in CLAIM.decode(raw).goods)
+    found = [it for it in goods if names & {it.item_class, wider_class(it.item_class)}]
+    return found, len(rows) > CLAIMS_READ_MAX
+
+
+def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - one sum per source
     """Returns each member's progress in a recall, and where the recalled goods are."""
     answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
@@ -197,6 +210,10 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:
             found.setdefault(member, _Figures()).dispensings += count
     result = []
     for name, acknowledgment in answers.items():
+        goods, has_more = claimed(state, recall, name)
+        cut = cut or has_more
+        for content in goods:
+            _add(found.setdefault(name, _Figures()).held, content.pieces, content.amount)
         if name in found or acknowledgment is not None:
             figures = found.get(name) or _Figures()
             held, dispensed = totals_of(figures.held), totals_of(figures.dispensed)

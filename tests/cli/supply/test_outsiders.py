@@ -1,6 +1,7 @@
 """Intake, export, returns and the customers of a recall on the command line."""
 
 import json
+import re
 from functools import partial
 
 from client.wallets.key_replacement import with_pending_organization_key
@@ -49,3 +50,25 @@ def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyComman
     assert "return.other_partner" in error["cause"]
     cli.capture("wholesaler", outsiders.came_back("wholesaler", [sold], CUSTOMER))
     assert cli.locate(sold)["holds"] == ["recalled"]
+
+
+def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> None:
+    pack = names.pack("04012345123456", "copied")
+    file = cli.document(
+        outsiders.made([pack]), events.shipping("hospital-b", [pack], "hospital-b", AT_MS + 1)
+    )
+    intake = ("supply", "capture", file, "--intake", "--as", "hospital-b")
+    cli.capture("hospital-a", outsiders.made([pack]), more=["--intake"])
+    for _ in range(2):
+        assert "supply.contested" in cli.fails(*intake)["cause"]
+    shown = cli.output("supply", "alerts", "--as", "regulator")
+    claims = re.findall(r"intake\.contested .* ([0-9a-f]{64}) .*hospital-b.*hospital-a", shown)
+    assert len(claims) == 2, shown
+    uphold = ("supply", "claim", "uphold", "hospital-b", *claims, "--as")
+    assert "claim.not_permitted" in cli.fails(*uphold, "hospital-b-administrator")["cause"]
+    cli.ok(*uphold, "regulator-administrator")
+    cli.ok(*intake)
+    cli.capture("hospital-b", events.receiving("hospital-b", [pack], AT_MS + 2))
+    assert "may be dispensed" in cli.output("supply", "verify", pack, "--as", "hospital-b")
+    assert "hospital-a" in cli.output("supply", "trace", pack, "--as", "regulator")
+    assert "intake.contested" not in cli.output("supply", "alerts", "--as", "regulator")

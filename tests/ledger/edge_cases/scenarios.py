@@ -50,6 +50,7 @@ from ledger.schema.consortium import (
 from ledger.schema.custodians import CustodiansName
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import (
+    ClaimDecide,
     LotAmend,
     PartyRegister,
     ProductLabel,
@@ -83,6 +84,7 @@ from ledger.schema.stock import NoticePost
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited, KeyRange
 from ledger.schema.supply_fields import Amount, LotFacts
 from ledger.state import decoded
+from ledger.supply.events.facts import facts_of
 from tests.ledger.consent_harness import (
     access,
     appointment,
@@ -893,6 +895,15 @@ def take_in(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("wholesaler-service", event)
 
 
+def decide_claim(harness: EdgeCaseHarness, run: str) -> Scenario:
+    item = pack("a", "004" + numbered(run, 11))
+    event = harness.event("object", "ADD", "commissioning", [item], vouched=True)
+    yield Step("manufacturer-service", (event,), {})
+    event = harness.event("object", "ADD", "commissioning", [item], vouched=True)
+    yield Step("wholesaler-service", (event,), {})
+    yield example("regulator-admin", ClaimDecide("wholesaler", facts_of(event), True))
+
+
 def pack_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
@@ -1137,6 +1148,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     share_product,
     commission,
     take_in,
+    decide_claim,
     pack_goods,
     ship_goods,
     transform_goods,

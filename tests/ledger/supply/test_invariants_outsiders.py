@@ -5,11 +5,12 @@ from typing import Any
 
 import pytest
 
-from ledger.schema.goods import LOT, SupplyCapture
+from ledger.schema.goods import LOT, ClaimDecide, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import Custody, custody_of
+from ledger.supply.events.facts import facts_of
 from ledger.supply.queries import items
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
@@ -136,3 +137,21 @@ def test_goods_are_conserved_and_nobody_takes_those_of_another_member() -> None:
     for _ in range(campaign.rounds(5)):
         play(accepted)
     assert (+accepted).keys() == {*STEPS, "correction"}
+
+
+def test_upheld_claims_keep_every_count_right() -> None:
+    settled = 0
+    for _ in range(campaign.rounds(3)):
+        chain = SupplyHarness()
+        for _ in range(300):
+            who, name = rng.choice(MEMBERS), rng.choice([*STEPS, "intake", "packing"])
+            event = random_event(chain, who, name)
+            if not chain.capture(who, event).ok:
+                continue
+            if chain.submit("regulator-admin", ClaimDecide(who, facts_of(event), True)).ok:
+                settled += chain.capture(who, event).ok
+            if rng.random() < 0.1:
+                chain.declare(who, event)
+            counted(chain, existing(chain))
+            check_blocked(chain)
+    assert settled

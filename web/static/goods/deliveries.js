@@ -207,6 +207,7 @@ function Upload({ session, reload }) {
       throw isUnreadable ? new Problem("intake.unreadable", error) : error;
     });
     await reload();
+    if (problem?.code === "supply.contested") throw new Problem("intake.contested", problem);
     if (problem) throw new Problem("intake.stopped", problem);
     setTaken(file.name);
   }

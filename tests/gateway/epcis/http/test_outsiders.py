@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from client.epcis.document import parse_document
+from gateway.epcis.model.documents import DIFFERS
 from gateway.epcis.service.jobs import JOB
 from ledger.schema.goods import EVENT_COUNT, ProductRegister
 from ledger.schema.identity import OrganizationRekey
@@ -288,3 +289,24 @@ async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Mar
     assert places() == {"active": 27, "dispensed": 3, "exported": 10}
     await market.settled()
     assert CUSTOMER not in json.dumps(events_in(await market.third.get("/events")))
+
+
+async def test_a_copied_intake_is_recorded_as_a_claim(market: Market) -> None:
+    b, file = market.b, supplier_file(*outsiders.delivery(PACKS, "hospital-b"))
+    assert (await take_in(market.third, supplier_file(outsiders.made(PACKS[:1]))))["success"]
+    for _ in range(2):
+        job = await take_in(b, file)
+        assert [(it["code"], it["recorded"]) for it in job["errors"]] == [
+            ("supply.contested", True)
+        ]
+        assert written(market) == (4, 2)
+    await market.settled()
+    reply = await b.get("/events?EQ_bizStep=shipping|packing")
+    assert len(events_in(reply)) == 2
+    assert DIFFERS not in reply.document
+    receipt = events.receiving("hospital-b", [PALLET], AT_MS + 3)
+    assert await rejection_code(market, b, receipt) == "supply.contested"
+    for client, is_approved in ((b, False), (market.third, True)):
+        assert (await get(client, "/v1/supply/verdict", code=PACKS[0]))[
+            "dispensable"
+        ] == is_approved

@@ -6,13 +6,23 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import Result
-from ledger.schema.goods import EXPORT, LOT, PRODUCT, ProductLabel, ProductRegister, Vouch
+from ledger.schema.goods import (
+    EXPORT,
+    LOT,
+    PRODUCT,
+    ClaimDecide,
+    ProductLabel,
+    ProductRegister,
+    Vouch,
+)
 from ledger.schema.supply_fields import LOT_AMOUNT_MAX, LotFacts
 from ledger.state import DecodedState
+from ledger.supply.events.facts import facts_of
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import EVIDENCE
 from ledger.supply.queries.inventory import inventory_of
+from ledger.supply.queries.recalled import progress_of
 from ledger.supply.queries.stocks import stocks
 from tests.ledger.harness import START_MS, digest
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
@@ -90,9 +100,8 @@ def test_an_intake_cannot_claim_goods_of_another_member(chain: SupplyHarness) ->
     assert chain.ship("manufacturer", "pharmacy", moving).ok
     assert chain.dispense("hospital", given).ok
     assert chain.observe("hospital", "destroying", destroyed).ok
-    assert vouch(chain, "rival", A).ok
     before = places(chain, lot())
-    for each in (*packs, A):
+    for each in packs:
         for name in ("L1", "other"):
             assert vouch(chain, "wholesaler", each, lot=name).code == "supply.already_commissioned"
     assert vouch(chain, "hospital", given).code == "supply.already_commissioned"
@@ -284,3 +293,58 @@ def test_a_recall_reaches_exports_even_if_they_were_only_recorded(chain: SupplyH
     assert chain.ship("wholesaler", None, packs[2], disposition="returned").ok
     assert "recall.exported" in alerted(chain, "wholesaler")
     assert len(list(chain.state.scan(EXPORT.prefix_for(lot(), "wholesaler")))) == 3
+
+
+@pytest.mark.parametrize("fate", ["kept", "shipped", "sold", "dispensed", "exported"])
+@pytest.mark.parametrize("copied_lot", ["L1", "false"])
+@pytest.mark.parametrize("packs", [(A, B), ()])
+def test_a_copied_intake_is_a_claim_that_a_regulator_can_uphold(
+    chain: SupplyHarness, fate: str, copied_lot: str, packs: tuple[str, ...]
+) -> None:
+    assert vouch(chain, "pharmacy", A, lot=copied_lot, **some(5)).ok
+    assert chain.pack("pharmacy", OUTER, A, vouched=True, **some(5)).ok
+    if fate == "dispensed":
+        assert chain.dispense("pharmacy", OUTER).ok
+    elif fate != "kept":
+        assert chain.ship("pharmacy", None if fate == "exported" else "wholesaler", OUTER).ok
+    if fate == "sold":
+        assert chain.receive("wholesaler", OUTER).ok
+    before, fields = chain.custody(A), some(5) | {"vouched": True}
+    file = [
+        chain.event("object", "ADD", "x", packs, lot=LotFacts("L1", None), **fields),
+        chain.event("aggregation", "ADD", "packing", packs, parent=OUTER, **fields),
+        chain.event("object", "OBSERVE", "shipping", [OUTER], receiver="hospital", vouched=True),
+    ]
+    assert [chain.capture("hospital", each).code for each in file] == ["ok"] * 3
+    if fate != "exported" or (packs and copied_lot == "false"):
+        assert chain.custody(A) == before
+        for member in ("hospital", "pharmacy", "regulator", "rival"):
+            assert ("intake.contested" in alerted(chain, member)) == (member != "rival")
+        assert chain.receive("hospital", OUTER).code == "supply.contested"
+        claims = file if packs else file[1:]
+        assert {chain.capture("hospital", it).code for it in claims} == {"supply.contested"}
+        for event in claims:
+            decision = ClaimDecide("hospital", facts_of(event), True)
+            assert chain.submit("hospital-admin", decision).code == "claim.not_permitted"
+            assert chain.submit("regulator-admin", decision).ok
+            assert chain.capture("hospital", event).ok
+            assert chain.submit("regulator-admin", decision).code == "claim.unknown"
+    assert chain.receive("hospital", OUTER).ok
+    assert chain.dispense("hospital", *packs, **some(5)).ok
+
+
+def test_a_recall_finds_claimed_goods_and_their_patients(chain: SupplyHarness) -> None:
+    assert vouch(chain, "pharmacy", A, lot="false").ok
+    claim = chain.event("object", "ADD", "x", [A, B], lot=LotFacts("L1", None), vouched=True)
+    assert chain.capture("hospital", claim).ok
+    assert chain.dispense("hospital", A).code == "supply.contested"
+    assert "supply.contested" not in EVIDENCE
+    assert chain.dispense("hospital", A, binding=False).ok
+    assert chain.submit("regulator-admin", recall(LOT_1)).ok
+    assert alerted(chain, "hospital") == ["recall.held", "recall.dispensed", "intake.contested"]
+    (found,) = progress_of(chain.state, recall(LOT_1).recall).progress
+    assert (found.organization, found.held[0].mantissa, found.dispensings) == ("hospital", 2, 1)
+    dismissal = ClaimDecide("hospital", facts_of(claim), False)
+    assert chain.submit("pharmacy-admin", dismissal).code == "claim.not_permitted"
+    assert chain.submit("hospital-admin", dismissal).ok
+    assert chain.dispense("hospital", A).code == "supply.not_custodian"

@@ -1,0 +1,163 @@
+"""Claims: intakes of goods that another member took in first (ADR 0060).
+
+An outside supplier has no key, so the ledger cannot tell which member is honest. The later event is
+only recorded, until a regulator upholds its claim or the first member reverses its own intake.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.authority import is_regulator
+from ledger.request import Request
+from ledger.schema.goods import CLAIM, CLAIMED, ClaimDecide, ClaimedEntry, ClaimEntry
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of
+from ledger.supply.events import vouching
+from ledger.supply.events.commissioning import class_of, shrink
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.finishing import location_of
+from ledger.supply.events.packing import Unpacker
+from ledger.supply.events.picking import pick
+from ledger.supply.events.receiving import Arrivals
+from ledger.supply.events.steps import INTAKE_EFFECTS
+from ledger.supply.holdings import NOWHERE, ended, loose_at
+from ledger.supply.quality.roles import decides_for
+from ledger.supply.tallies import Tally
+
+
+def decide(request: Request, action: ClaimDecide) -> None:
+    """Upholds or dismisses a claim. Its own member can dismiss it, but never uphold it."""
+    is_judge = is_regulator(request) and request.member != action.organization
+    if not (is_judge if action.upheld else decides_for(request, action.organization)):
+        raise Rejected("claim.not_permitted", "organization")
+    claim = CLAIM.get(request.state, action.organization, action.claim)
+    if claim is None:
+        raise Rejected("claim.unknown", "claim")
+    entry = replace(claim, upheld=True) if action.upheld else None
+    CLAIM.put(request.state, action.organization, action.claim, entry=entry)
+
+
+def contest(context: EventContext) -> bool:
+    """Opens a claim and returns True if another member's intake is in the way of this one.
+    Otherwise, closes the event's claim, if it has one. Rejects a claim that is already open."""
+    if context.rule.effect not in INTAKE_EFFECTS:
+        return False
+    state, member, facts = context.state, context.organization, facts_of(context.action)
+    claim = CLAIM.get(state, member, facts)
+    if claim is not None and claim.upheld:
+        for item in context.named():
+            if _creates(context, item) and (found := _taken_by_another(context, item)):
+                _annul(context, found)
+    lacking = dict(conflicts(context))
+    if not lacking:
+        if claim is not None:
+            CLAIM.put(state, member, facts, entry=None)
+        return False
+    if claim is not None:
+        raise Rejected("supply.contested", "event")
+    goods = _claim_goods(context) if context.rule.effect == "commission" else Tally()
+    rivals = tuple(sorted(set(lacking.values())))
+    claim = ClaimEntry(member, next(iter(lacking)), rivals, context.now_ms, goods.contents())
+    CLAIM.put(state, member, facts, entry=claim)
+    for name in (*context.named(), *goods.amounts):
+        if claim_on(state, member, name) is None:
+            CLAIMED.put(state, member, name, entry=ClaimedEntry(facts))
+    return True
+
+
+def _claim_goods(context: EventContext) -> Tally:
+    """Returns what a contested commissioning states, by lot, and disputes its reimported items."""
+    goods = Tally()
+    for item in context.named():
+        if gtin := gtin_of(item):
+            goods.count(class_of(gtin, context.action.lot))
+        if found := _taken_by_another(context, item):
+            vouching.dispute_reimport(context, found)
+    for quantity in context.action.quantities:
+        if millionths(quantity.amount) > LOT_MILLIONTHS_MAX:
+            raise Rejected("supply.amount_too_large", "quantities")
+        if not gtin_of(quantity.item_class):
+            raise Rejected("supply.unknown_product", "quantities")
+        goods.add_amount(quantity.item_class, quantity.amount)
+    context.check_lots(len(goods.classes()))
+    return goods
+
+
+def conflicts(context: EventContext) -> Iterator[tuple[str, str]]:
+    """Yields each item or lot that the event lacks because of another member's intake, and
+    that member. This includes goods that only the member's earlier claims would have created."""
+    state, member = context.state, context.organization
+    for item in context.named():
+        found, claim = _taken_by_another(context, item), claim_on(state, member, item)
+        if found is not None and found.entry.vouch is not None:
+            if _is_withheld(context, found, is_claimed=claim is not None):
+                yield item, found.entry.vouch.member
+        elif claim and not _creates(context, item) and _existing(context, item) is None:
+            yield item, claim.rivals[0]
+    for each in () if context.rule.effect == "commission" else context.action.quantities:
+        claim = claim_on(state, member, each.item_class)
+        if claim and loose_at(state, each.item_class, member) < millionths(each.amount):
+            yield each.item_class, claim.rivals[0]
+
+
+def _is_withheld(context: EventContext, found: Custody, *, is_claimed: bool) -> bool:
+    """Returns False if the member has the item, or can take it in as an export with that lot."""
+    gtin, facts = gtin_of(found.item), context.action.lot
+    if gtin and facts is not None and found.entry.lot != class_of(gtin, facts):
+        return True
+    if found.status == "exported":
+        return is_claimed and not _creates(context, found.item)
+    return found.custodian != context.organization
+
+
+def _creates(context: EventContext, item: str) -> bool:
+    is_container = item == context.action.parent and not gtin_of(item)
+    return context.rule.effect == "commission" or (context.rule.effect == "pack" and is_container)
+
+
+def _existing(context: EventContext, item: str) -> Custody | None:
+    found = custody_of(context.state, item)
+    unused = ("undone",) if gtin_of(item) else ("undone", "decommissioned")
+    return None if found is None or found.status in unused else found
+
+
+def _taken_by_another(context: EventContext, item: str) -> Custody | None:
+    found = _existing(context, item)
+    vouch = None if found is None else found.entry.vouch
+    return None if vouch is None or vouch.member == context.organization else found
+
+
+def _annul(event: EventContext, found: Custody) -> None:
+    """Makes an item unknown or exported again, as it was before its intake, whatever has happened
+    to it since. It keeps its history and holds, and its custodian keeps its contents."""
+    item, vouch, holder = found.item, found.entry.vouch, found.custodian
+    assert vouch is not None, "only an intake can be annulled"
+    context = EventContext(event.request, holder, event.action, event.rule, event.number)
+    if found.containers:
+        pick(context, found.containers[0], [item])
+    if found.shipment is not None:
+        arrivals = Arrivals(context, returning=True)
+        arrivals.take(item)
+        arrivals.close()
+        context.settle()
+    if found.status != "active":
+        vouching.break_up(context, item, holder, found.status)
+    elif found.entry.contains:
+        Unpacker(context, item).empty()
+    entry, goods = context.known(item), Tally()
+    context.tally(item, entry, goods)
+    if vouch.exporter is None:
+        origin, entry = NOWHERE, replace(entry, status="undone")
+        if entry.lot:
+            shrink(context, entry.lot, goods, Tally())
+    else:
+        origin = ended(vouch.exporter, "exported")
+        entry = replace(entry, status="exported", custodian=vouch.exporter, uses=0)
+    context.moves.carry(goods, location_of(holder, found.status), origin)
+    context.write(item, entry)
+    context.settle()
+    context.organization = vouch.member
+    vouching.count_vouched(context, goods, -1)
