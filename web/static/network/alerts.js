@@ -108,6 +108,12 @@ function goodsAlert(session, { kind, subject, details }) {
     return { text, about: someOf(details), link: href("goods/recalls", { id: subject }) };
   if (kind.startsWith("shipment.") && kind !== UNANNOUNCED)
     return { text, about: details.map((each) => session.nameOf(each)).join(" → ") };
+  if (kind.startsWith("intake.")) {
+    const [code] = details.slice(-1);
+    const members = details.slice(0, -1).map((each) => session.nameOf(each));
+    const about = `${goodsName(code)} · ${members.join(", ")}`;
+    return { text, about, link: href("goods/trace", { code }) };
+  }
   const stock = href("goods/stock", { id: subject });
   if (kind.startsWith("notice."))
     return { text, about: `${goodsName(subject)} · ${session.nameOf(details[0])}`, link: stock };
