@@ -21,7 +21,7 @@ from ledger.schema.identity import (
     PrincipalEntry,
 )
 from ledger.schema.succession import HandoverOffer
-from ledger.state import DecodedState, EntryReader
+from ledger.state import DecodedState, EntryReader, Overlay
 from ledger.succession import acting_for, check_not_former
 
 TREATING_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic")
@@ -118,7 +118,7 @@ def was_suspended_since(state: EntryReader, member: str, at_ms: int) -> bool:
     return suspension is not None and at_ms <= suspension.decided_ms
 
 
-def is_restricted(state: DecodedState, sender: PrincipalEntry) -> bool:
+def is_restricted(state: DecodedState | Overlay, sender: PrincipalEntry) -> bool:
     """Returns True if `sender` is an app, or on the staff of a suspended or former member."""
     if sender.kind == "app":
         return True

@@ -14,11 +14,14 @@ from p2p.rate import Bucket
 
 T = TypeVar("T")
 WASTE_SHARE: Final = 0.1
-"""The share of one core that each account may waste."""
+"""The share of one core that a peer may waste on envelopes."""
+MEMBER_WASTE_SHARE: Final = 0.025
+"""The same for the later checks of one member's transactions. It is lower because those checks
+hold the interpreter lock for milliseconds, which delays every step of a commit."""
 ENVELOPE_S: Final = 50e-6
-ENVELOPE_S_PER_BYTE: Final = 5e-9
-"""The fixed and the variable cost of checking an envelope. They are estimates, because signatures
-are verified in batches that mix peers."""
+ENVELOPE_S_PER_BYTE: Final = 20e-9
+"""The fixed and the variable cost of receiving and checking an envelope. They are estimates,
+because signatures are verified in batches that mix peers."""
 FORGERY_FACTOR: Final = 8
 """How much more a wrong signature costs, because it is verified again in slower ways."""
 THROTTLED: Final = "gossip.throttled"
@@ -40,7 +43,8 @@ class Waste:
     def charge(self, member: str | None, cpu_s: float) -> None:
         """Charges `cpu_s` to the account for `member`, or to the peer's own if that is None."""
         now_s = self.clock.monotonic_s()
-        bucket = self._buckets.setdefault(member, Bucket(WASTE_SHARE, now_s))
+        share = WASTE_SHARE if member is None else MEMBER_WASTE_SHARE
+        bucket = self._buckets.setdefault(member, Bucket(share, now_s))
         self._repaid_s[member] = now_s + bucket.take(cpu_s, now_s)
 
 

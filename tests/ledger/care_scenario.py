@@ -87,7 +87,6 @@ from tests.ledger.harness import (
     opening,
     person,
     put,
-    record_by,
     record_of,
     recovery,
     registration,
@@ -266,7 +265,6 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("admin-w", vote("out")),
             harness.prepared("admin-b", vote("out")),
             harness.prepared("admin-r", vote("out")),
-            harness.prepared("gateway-w", put(record_by("wholesaler", "late"))),
         ],
         [
             harness.prepared("admin-r", announcement(harness, "regulator")),

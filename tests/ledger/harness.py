@@ -23,7 +23,7 @@ from chain.transport import transport_certificate
 from chain.types import PrincipalKind, Role
 from ledger import queries
 from ledger.actions import ACTION, Action
-from ledger.execute import BlockContext, Execution, admissible, execute
+from ledger.execute import BlockContext, Execution, admissible, check_standing, execute
 from ledger.genesis import genesis_writes
 from ledger.ids import member_owned, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
@@ -39,6 +39,7 @@ from ledger.schema.identity_change import ChangeStep, IdentityApprove, PatientJo
 from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
+from ledger.state import decoded
 from ledger.versions import RULE_SETS
 from tests.support.encryption import hybrid_key
 from tests.support.signatures import BLANK_SIGNATURE
@@ -214,6 +215,7 @@ class Harness:
         prepared = self.prepared(sender, *actions, approvals=approvals)
         try:
             admissible(self.state, self.next_block, prepared)
+            check_standing(decoded(self.state), self.next_block, prepared)
         except Rejected as error:
             self.commit()
             return Result(error.code, error.field)

@@ -23,10 +23,11 @@ from chain.transaction import BODY, SIGNED
 from ledger import queries
 from ledger.actions import kind_of
 from ledger.codes import REJECTIONS
-from ledger.execute import Execution, admissible
+from ledger.execute import Execution, admissible, check_standing
 from ledger.governance.queries import proposal as proposal_of
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
+from ledger.state import decoded
 from ledger.versions import RULE_SETS
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor
@@ -124,6 +125,7 @@ class Recorder(EdgeCaseHarness):
                 prepared = prepare(self.signed(step), self.parameters)
                 try:
                     admissible(self.state, self.next_block, prepared)
+                    check_standing(decoded(self.state), self.next_block, prepared)
                 except Rejected:
                     continue  # No block may contain it, because its sender may not send it.
                 self._codes.add(code)

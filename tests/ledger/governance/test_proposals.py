@@ -8,7 +8,7 @@ from chain.block import OK, Result
 from chain.errors import InvalidMessage, Rejected
 from ledger.access.patient_queries import attestations
 from ledger.actions import ACTION, Action, decode_action
-from ledger.execute import check
+from ledger.execute import ExecutionFailed, check
 from ledger.governance import queries as governance_queries
 from ledger.governance.voting import PROPOSAL_MS, count
 from ledger.ids import organization_owner
@@ -109,12 +109,16 @@ def test_members_suspend_and_reinstate_another(harness: Harness) -> None:
 
 def test_suspension_applies_within_its_block_and_reinstatement_after_it(harness: Harness) -> None:
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r"))
-    execution = harness.commit(
+    block = (
         harness.prepared("doctor-b", access("1", RECORD, cited=FOR_B)),
         harness.prepared("admin-w", vote("out")),
         harness.prepared("doctor-b", access("2", RECORD, cited=FOR_B)),
     )
-    assert execution.results == (OK, OK, SUSPENDED)
+    with pytest.raises(ExecutionFailed) as caught:
+        harness.commit(*block)
+    refusal = caught.value.refused[2]
+    assert Result(refusal.code, refusal.field) == SUSPENDED
+    assert harness.commit(*block[:2]).results == (OK, OK)
     decide(harness, reinstatement("in", "hospital-b"), ("admin-a", "admin-r"))
     deciding = harness.prepared("admin-w", vote("in"))
     read = harness.prepared("doctor-b", access("3", RECORD, cited=FOR_B))
@@ -127,9 +131,9 @@ def test_suspended_member_cannot_repeat_a_duty_without_end(harness: Harness) -> 
     decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r", "admin-w"))
     for _ in range(10):
         assert harness.submit("admin-b", StorageDeclare(None)) == OK
-    with pytest.raises(InvalidMessage) as caught:
+    with pytest.raises(ExecutionFailed) as caught:
         harness.commit(harness.prepared("admin-b", StorageDeclare(None)))
-    assert caught.value.code == "organization.too_many_duties"
+    assert caught.value.refused[0].code == "organization.too_many_duties"
 
 
 def test_rejected_vote_has_no_effect(harness: Harness) -> None:

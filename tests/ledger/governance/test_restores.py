@@ -7,6 +7,7 @@ from chain.block import OK, Result
 from chain.card import Card
 from chain.errors import InvalidMessage
 from ledger import queries
+from ledger.execute import ExecutionFailed
 from ledger.governance import queries as governance_queries
 from ledger.governance import rates
 from ledger.prepare import check_embedded_signatures
@@ -130,7 +131,10 @@ def test_thief_cannot_act_in_the_deciding_block_or_cosign_later(harness: Harness
     assert decide(harness, restoration("p", A, CARD), OTHERS[:-1]) == OK
     duty = harness.prepared("admin-a", StorageDeclare(None))
     block = harness.prepared(OTHERS[-1], vote("p")), duty
-    assert harness.commit(*block).results == (OK, Result("principal.blocked", "sender"))
+    with pytest.raises(ExecutionFailed) as failure:
+        harness.commit(*block)
+    assert failure.value.refused[1].code == "principal.blocked"
+    assert harness.commit(block[0]).results == (OK,)
     approved = [("admin-a", key("admin-a"))]
     result = harness.submit("admin-b", enrollment("x"), approvals=approved)
     assert result.code == "approval.key_not_valid"

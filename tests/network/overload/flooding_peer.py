@@ -3,14 +3,18 @@
     python -m tests.network.overload.flooding_peer DIRECTORY
 
 Prints "connected" once it is. Each line of input then names a table of its peers, which it fills
-until the next line arrives.
+until the next line arrives. A line can also be `COUNT FILE`, to gossip the file's transactions in a
+cycle, COUNT to a message. An empty line pauses the flood.
 """
 
 import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from itertools import cycle, islice
 from pathlib import Path
+
+from msgspec import msgpack
 
 from node.operator.config import split_address
 from node.operator.directory import Directory
@@ -24,6 +28,8 @@ from p2p.wire import (
     AttachmentHave,
     AttachmentOffer,
     BulkMessage,
+    TransactionBatch,
+    TransactionItem,
     encode,
 )
 from tests.support.randomness import random_bytes, rng
@@ -43,6 +49,17 @@ MESSAGES: dict[str, Callable[[], Iterable[BulkMessage]]] = {
 }
 """The messages that are sent twelve times a second. The last kind exceeds any honest node's
 rate."""
+
+
+def messages_for(line: str) -> Callable[[], Iterable[BulkMessage]]:
+    """Returns the source of the messages that a line of input asks for."""
+    if not line:
+        return list
+    if line in MESSAGES:
+        return MESSAGES[line]
+    count, path = line.split(maxsplit=1)
+    items = cycle(TransactionItem(raw, ()) for raw in msgpack.decode(Path(path).read_bytes()))
+    return lambda: [TransactionBatch(tuple(islice(items, int(count))))]
 
 
 class IgnoringHandler:
@@ -92,11 +109,11 @@ async def flood(path: Path) -> None:
         sys.stdout.flush()
         following = asyncio.ensure_future(asyncio.to_thread(sys.stdin.readline))
         while True:
-            name = (await following).strip()
+            messages = messages_for((await following).strip())
             following = asyncio.ensure_future(asyncio.to_thread(sys.stdin.readline))
             due_s = time.monotonic()
             while not following.done():
-                for message in MESSAGES[name]():
+                for message in messages():
                     mesh.broadcast(Channel.BULK, *encode(message))
                 # A fixed schedule keeps the rate above the peers' limit on a busy machine.
                 due_s += PAUSE_S

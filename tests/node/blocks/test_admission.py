@@ -1,5 +1,9 @@
 """Admission, which is strict for API clients and lenient for gossip."""
 
+import asyncio
+import threading
+from contextlib import closing
+
 import pytest
 from msgspec.structs import replace
 
@@ -18,6 +22,7 @@ from node.blocks.admission import (
     Outcome,
     is_light,
 )
+from node.workers import ThreadWorkers
 from simulator.consortium import administrator_id, enroll_action
 from tests.node.lone_validator import LoneValidator
 
@@ -113,3 +118,19 @@ def test_transactions_above_any_limit_need_a_worker_thread(
     with LoneValidator() as one:
         (prepared,) = one.executed(one.transaction()).prepared
     assert is_light([replace(prepared, weight=weight, raw=bytes(size))] * count) is expected
+
+
+@pytest.mark.threads
+def test_expired_transaction_is_not_searched_for_in_the_event_loop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    threads = []
+    with LoneValidator() as one, closing(ThreadWorkers(1)) as workers:
+        node, offered = one.node, [Offered(one.transaction(valid_ms=0), ())]
+        monkeypatch.setattr(
+            node.parts.store, "find_transaction", lambda _: threads.append(threading.get_ident())
+        )
+        (outcome,) = asyncio.run(node.admission.run(workers, offered, node.parameters, strict=True))
+    assert code_and_field(outcome)[0] == "transaction.expired"
+    (thread,) = threads
+    assert thread != threading.get_ident()

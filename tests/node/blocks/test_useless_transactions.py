@@ -3,16 +3,18 @@
 import pytest
 from msgspec.structs import replace
 
+from chain.block import Block
 from chain.errors import InvalidMessage, Rejected
 from chain.keys import Domain, SigningKey
+from chain.ownership import owned
 from chain.transaction import BODY, SIGNED, Approval, sign_transaction
 from ledger.actions import Action
 from ledger.schema.care import ErasureAttest
-from ledger.schema.consortium import OrganizationSuspend, ProposalOpen, ProposalVote
+from ledger.schema.consortium import OrganizationSuspend, ProposalOpen, ProposalVote, StorageDeclare
 from node.blocks.admission import Offered
 from node.blocks.execution import Executed, InvalidBlock
 from p2p.wire import TransactionBatch, TransactionItem
-from simulator.consortium import enroll_action
+from simulator.consortium import administrator_id, enroll_action
 from tests.node.lone_validator import LoneValidator
 
 
@@ -133,3 +135,51 @@ def test_only_one_of_two_valid_copies_is_committed() -> None:
         assert (len(one.node.parts.mempool), one.penalties) == (0, [])
         with pytest.raises(InvalidBlock, match=r"block\.repeated_transaction"):
             validate(first)
+
+
+@pytest.mark.parametrize("is_primary", [True, False])
+@pytest.mark.parametrize("are_duties", [True, False])
+def test_no_block_stores_what_a_restricted_sender_loses_within_it(
+    is_primary: bool, are_duties: bool
+) -> None:
+    with LoneValidator() as one:
+
+        def signed(member: str, *actions: Action) -> bytes:
+            return one.simulation.consortium.transaction(member, one.now_ms, *actions)
+
+        node, proposal = one.node, owned(bytes(16), administrator_id("a"))
+        kept = [signed("a", ProposalOpen(proposal, OrganizationSuspend("c")))]
+        kept += [signed(each, ProposalVote(proposal, "for", ())) for each in "abd"]
+        lost, code = [signed("c"), signed("c")], "organization.suspended"
+        if are_duties:
+            one.decide(one.executed(*kept).block)
+            duties = [signed("c", StorageDeclare(None)) for _ in range(12)]
+            kept, lost, code = duties[:10], duties[10:], "organization.too_many_duties"
+        entries = [one.pool(raw) for raw in kept + lost]
+        waiter = one.simulation.loop.create_task(node.waiting.transaction(entries[-1].id, 1))
+        block = one.executed(*kept).block
+        if is_primary:
+            block = one.result(node.build(empty_allowed=False)).block
+            assert block.transactions == tuple(kept)
+        for certified in (True, False):
+            stuffed = Block(block.header, (*kept, *lost))
+            with pytest.raises(InvalidBlock, match=r"block\.inadmissible"):
+                one.result(node.validate(stuffed, fresh=False, certified=certified))
+        one.send_decided(block, one.certificate(block))
+        one.simulation.advance(0.02)
+        assert waiter.exception().code == code
+        assert len(node.parts.mempool) == 0, "the node would blame the primary for what is left"
+        assert (
+            node.parts.metrics.registry.get_sample_value("medlock_transaction_failures_total") == 0
+        )
+
+
+def test_decoding_stops_once_a_proposal_is_overweight() -> None:
+    with LoneValidator() as one:
+        built = one.executed(one.transaction(), one.transaction())
+        malformed = one.simulation.consortium.transaction("a", one.now_ms, ErasureAttest(b""))
+        block = Block(built.block.header, (*built.block.transactions, malformed))
+        limit = built.prepared[0].weight
+        one.node.parameters = replace(one.node.parameters, block_weight_max=limit)
+        with pytest.raises(InvalidBlock, match=r"^block\.too_heavy"):
+            one.result(one.node.validate(block, fresh=True, certified=False))
