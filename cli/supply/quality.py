@@ -487,7 +487,7 @@ async def claim(session: Session, decision: str, member: str, claims: tuple[byte
     """Decide MEMBER's claims to goods that another member took in first, as a regulator.
 
     `medlock supply alerts` lists the claims. Once they are upheld, MEMBER gets the goods by
-    capturing its supplier's file again. A member can dismiss its own claims.
+    capturing its supplier's file again.
     """
     builder = session.builder()
     for each in dict.fromkeys(claims):

@@ -24,7 +24,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
-from client.epcis.outsiders import addressed, as_intake, check_return, is_return, with_file
+from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
 from client.epcis.planning import (
     EVENT_LIST,
     CaptureOptions,
@@ -46,7 +46,7 @@ from client.fhir_json import canonical
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet
 from ledger.rules import weight_of
-from ledger.schema.goods import EVENT_NUMBER, EventContent, EventEntry, SupplyCapture
+from ledger.schema.goods import EVENT_NUMBER, PARTY, EventContent, EventEntry, SupplyCapture
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
@@ -156,7 +156,7 @@ class Outcome:
 @dataclass(slots=True, repr=False)
 class _Pending:
     """An event with what the ledger knows about it. An error declaration `corrects` the event with
-    that ledger key."""
+    that ledger key. `addressed_ms` is when a destination GLN last got a new owner."""
 
     planned: PlannedEvent
     event: Event
@@ -164,6 +164,7 @@ class _Pending:
     product_keys: Mapping[str, bytes | None]
     involved: Readers
     corrects: bytes | None = None
+    addressed_ms: int = 0
     captured: Captured | None = None
 
     @property
@@ -330,6 +331,9 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
     for each in pending:
         names = event_names(each.event, keys[each.involved])
         if found := await ledger.find(each.planned.id, names):
+            for gln in glns_of(each.event.destinations):
+                if gln in each.parties and (party := await ledger.value(PARTY.key(gln), PARTY)):
+                    each.addressed_ms = max(each.addressed_ms, party.registered_ms)
             await ledger.in_thread(partial(_match, each, found))
     return [each for each in pending if each.captured is None]
 
@@ -379,8 +383,11 @@ def _has_facts_of(each: _Pending, entry: EventEntry, document: bytes) -> bool:
         actions = stored.action(), replace(stored, product_keys={}).action()
     except InvalidMessage:
         return False  # No action can have these facts.
+    # The state does not say who owned a GLN before its current owner.
+    receiver = entry.receiver if each.addressed_ms > entry.recorded_ms else actions[0].receiver
     return entry.facts in {
-        facts_of(structs.replace(it, tag=entry.tag, vouched=entry.vouched)) for it in actions
+        facts_of(structs.replace(it, tag=entry.tag, vouched=entry.vouched, receiver=receiver))
+        for it in actions
     }
 
 

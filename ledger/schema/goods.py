@@ -216,7 +216,7 @@ class ClaimDecide(Record, frozen=True, tag="claim.decide"):
     """Decides a `claim` of `organization` to goods that another member took in first. If it is
     `upheld`, capturing its event again annuls the other intake. Otherwise, the claim is deleted.
 
-    Sender: an administrator or auditor of a regulator or, to withdraw it, of `organization`.
+    Sender: an administrator or auditor of a regulator other than `organization`.
     """
 
     organization: MemberId
@@ -275,6 +275,7 @@ class PartyEntry(Record, frozen=True):
     organization: MemberId
     is_assigned: bool = False
     assignment: Assignment | None = None
+    registered_ms: Milliseconds = 0
 
 
 class Recalled(Record, frozen=True):

@@ -77,8 +77,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Register another GTIN with hidden serial numbers, or use plain serial numbers.",
         ),
         "claim.not_permitted": Explanation(
-            "Only a regulator can decide a claim, and it cannot uphold its own.",
-            "Ask a regulator. To withdraw your own claim, dismiss it.",
+            "Only a regulator can decide a claim, and it cannot decide its own.",
+            "Ask a regulator to uphold or dismiss the claim.",
         ),
         "claim.unknown": Explanation(
             "The member has no open claim with this ID.",

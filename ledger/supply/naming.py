@@ -3,10 +3,12 @@
 No state is read, so a well-formed name does not mean that the item exists.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from ledger.schema.supply_fields import ItemGroup
+from ledger.schema.goods import SupplyCapture
+from ledger.schema.supply_fields import ClassQuantities, ItemGroup, ItemGroups
 
 ANY_GOODS: Final = "*"
 """A wildcard name for goods whose product is unknown. It sorts before all products and lots."""
@@ -80,3 +82,35 @@ def is_under(name: str, prefixes: tuple[str, ...]) -> bool:
     if not (separator and identifier.isdigit()):
         return True
     return key.startswith(prefixes, 1 if identifier in _LEADING_DIGIT else 0)
+
+
+def subjects_at(action: SupplyCapture, field: str) -> tuple[str, ...]:
+    """Returns the item or lot that a rejection's `field` path points to in `action`, as a tuple of
+    one name. The tuple is empty if the path does not identify a single item or lot."""
+    path = re.match(r"(?P<list>[a-z_]*)(?:\[(?P<index>\d+)\])?(?:\.names\[(?P<name>\d+)\])?", field)
+    assert path is not None, "every part is optional"
+    match path["list"]:
+        case "items":
+            return _named(action.items, path)
+        case "outputs":
+            return _named(action.outputs, path)
+        case "parent":
+            return () if action.parent is None else (action.parent,)
+        case "quantities":
+            return _class_at(action.quantities, path)
+        case "output_quantities":
+            return _class_at(action.output_quantities, path)
+        case _:
+            return ()
+
+
+def _named(groups: ItemGroups, path: re.Match[str]) -> tuple[str, ...]:
+    if path["index"] is None or path["name"] is None:
+        return ()
+    group = groups[int(path["index"])]
+    name = group.names[int(path["name"])]
+    return (f"{group.stem}/{name}" if group.stem else name,)
+
+
+def _class_at(quantities: ClassQuantities, path: re.Match[str]) -> tuple[str, ...]:
+    return () if path["index"] is None else (quantities[int(path["index"])].item_class,)

@@ -67,7 +67,8 @@ def register_party(request: Request, action: PartyRegister) -> None:
             return  # A colleague may have come first.
         if known is not None and known.is_assigned:
             raise Rejected("party.exists", "gln")
-    PARTY.put(request.state, action.gln, entry=PartyEntry(organization, is_assigned))
+    entry = PartyEntry(organization, is_assigned, registered_ms=request.block.timestamp_ms)
+    PARTY.put(request.state, action.gln, entry=entry)
 
 
 def register_product(request: Request, action: ProductRegister) -> None:

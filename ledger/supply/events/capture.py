@@ -40,6 +40,7 @@ from ledger.supply.events import (
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.steps import rule_of
+from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
 from ledger.supply.quality.verdicts import (
     apply_verdict,
@@ -56,7 +57,7 @@ _REMOVING: Final = ("unpack", "detach")
 the removal, so that the contents inherit it."""
 _LACKING: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
-    *("supply.in_transit", "supply.not_in_transit", "supply.not_enough"),
+    *("supply.in_transit", "supply.not_in_transit", "supply.not_enough", "supply.unit_differs"),
 )
 """The rejections which say that the member does not have the goods."""
 
@@ -86,8 +87,9 @@ def capture(request: Request, action: SupplyCapture) -> None:
         reversed_event = _take(context)
     except Rejected as rejection:
         request.state.discard()  # A half-applied event leaves containers that cannot be read.
-        lacking = claims.conflicts(context) if rejection.code in _LACKING else ()
-        if any(claim_on(request.state, organization, name) for name, _ in lacking):
+        lacking = dict(claims.conflicts(context)) if rejection.code in _LACKING else {}
+        blamed = subjects_at(action, rejection.field) or lacking
+        if any(it in lacking and claim_on(request.state, organization, it) for it in blamed):
             # The member has openly claimed these goods, so this is no evidence of fraud.
             raise Rejected("supply.contested", rejection.field) from None
         if action.binding and _is_captured_elsewhere(context):

@@ -5,17 +5,19 @@ only recorded, until a regulator upholds its claim or the first member reverses 
 """
 
 from collections.abc import Iterator
+from functools import partial
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import CLAIM, CLAIMED, ClaimDecide, ClaimedEntry, ClaimEntry
+from ledger.schema.goods import CLAIM, CLAIMED, VOUCHED, ClaimDecide, ClaimedEntry, ClaimEntry
+from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of
+from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
 from ledger.supply.events import vouching
-from ledger.supply.events.commissioning import class_of, shrink
+from ledger.supply.events.commissioning import class_of, label, shrink
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import location_of
@@ -24,14 +26,13 @@ from ledger.supply.events.picking import pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.steps import INTAKE_EFFECTS
 from ledger.supply.holdings import NOWHERE, ended, loose_at
-from ledger.supply.quality.roles import decides_for
 from ledger.supply.tallies import Tally
 
 
 def decide(request: Request, action: ClaimDecide) -> None:
-    """Upholds or dismisses a claim. Its own member can dismiss it, but never uphold it."""
-    is_judge = is_regulator(request) and request.member != action.organization
-    if not (is_judge if action.upheld else decides_for(request, action.organization)):
+    """Upholds or dismisses a claim. Its own member can do neither, because the claim may be the
+    only evidence of a cloned serial number."""
+    if not is_regulator(request) or request.member == action.organization:
         raise Rejected("claim.not_permitted", "organization")
     claim = CLAIM.get(request.state, action.organization, action.claim)
     if claim is None:
@@ -51,32 +52,34 @@ def contest(context: EventContext) -> bool:
         for item in context.named():
             if _creates(context, item) and (found := _taken_by_another(context, item)):
                 _annul(context, found)
-    lacking = dict(conflicts(context))
+    contested = (*conflicts(context), *_spoiled_lots(context))
+    lacking = dict(contested)
     if not lacking:
         if claim is not None:
             CLAIM.put(state, member, facts, entry=None)
         return False
     if claim is not None:
         raise Rejected("supply.contested", "event")
-    goods = _claim_goods(context) if context.rule.effect == "commission" else Tally()
-    rivals = tuple(sorted(set(lacking.values())))
+    goods = _claim_goods(context, lacking) if context.rule.effect == "commission" else Tally()
+    rivals = tuple(sorted({rival for _, rival in contested}))
     claim = ClaimEntry(member, next(iter(lacking)), rivals, context.now_ms, goods.contents())
     CLAIM.put(state, member, facts, entry=claim)
-    for name in (*context.named(), *goods.amounts):
+    items = (item for item in context.named() if item in lacking or _creates(context, item))
+    for name in (*items, *goods.amounts):
         if claim_on(state, member, name) is None:
             CLAIMED.put(state, member, name, entry=ClaimedEntry(facts))
     return True
 
 
-def _claim_goods(context: EventContext) -> Tally:
-    """Returns what a contested commissioning states, by lot, and disputes its reimported items."""
+def _claim_goods(context: EventContext, lacking: dict[str, str]) -> Tally:
+    """Returns what a contested commissioning states, by lot, and disputes its reimported items.
+    Rejects goods that no intake could bring in, so that a claim cannot cover up counterfeits."""
     goods = Tally()
-    for item in context.named():
-        if gtin := gtin_of(item):
-            goods.count(class_of(gtin, context.action.lot))
-        if found := _taken_by_another(context, item):
-            vouching.dispute_reimport(context, found)
-    for quantity in context.action.quantities:
+    context.each(context.action.items, "items", partial(_claim_item, context, goods))
+    for index, quantity in enumerate(context.action.quantities):
+        code = vouching.refusal(context, quantity.item_class)
+        if code and quantity.item_class not in lacking and _shortfall(context, quantity) > 0:
+            raise Rejected(code, f"quantities[{index}].item_class")
         if millionths(quantity.amount) > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
         if not gtin_of(quantity.item_class):
@@ -84,6 +87,51 @@ def _claim_goods(context: EventContext) -> Tally:
         goods.add_amount(quantity.item_class, quantity.amount)
     context.check_lots(len(goods.classes()))
     return goods
+
+
+def _claim_item(context: EventContext, goods: Tally, item: str) -> None:
+    gtin = gtin_of(item)
+    if found := _taken_by_another(context, item):
+        vouching.dispute_reimport(context, found)
+    elif found := _existing(context, item):
+        if found.status != "exported":
+            vouching.check_own(context, found)
+    elif not gtin:
+        label(context, item)
+    elif code := vouching.refusal(context, class_of(gtin, context.action.lot)):
+        raise Rejected(code)
+    if gtin:
+        goods.count(class_of(gtin, context.action.lot))
+
+
+def _shortfall(context: EventContext, quantity: ClassQuantity) -> int:
+    """Returns by how many millionths `quantity` exceeds the exports that have not come back."""
+    return millionths(quantity.amount) - sum(it for _, it in vouching.exported(context, quantity))
+
+
+def _spoiled_lots(context: EventContext) -> Iterator[tuple[str, str]]:
+    """Yields each lot of a commissioning that other members took in with another expiry date or
+    unit, or whose exports they used up, and each of those members."""
+    if context.rule.effect != "commission":
+        return
+    facts, amounts = context.action.lot, {it.item_class: it for it in context.action.quantities}
+    gtins = dict.fromkeys(map(gtin_of, context.named()))
+    for name in (*(class_of(gtin, facts) for gtin in gtins if gtin), *amounts):
+        lot, quantity = lot_of(context.state, name), amounts.get(name)
+        if lot is None:
+            continue
+        prefix = VOUCHED.prefix_for(name)
+        taken = {key[len(prefix) :].decode(): it for key, it in context.state.scan(prefix, VOUCHED)}
+        taken.pop(context.organization, None)
+        has_other_unit = quantity is not None and lot.unit not in {None, quantity.amount.unit}
+        if vouching.refusal(context, name):
+            used = sum(millionths(it.amount) for it in taken.values() if it.amount)
+            is_spoiled = quantity is not None and 0 < _shortfall(context, quantity) <= used
+        else:
+            stated = facts.expires_ms if facts and name == class_of(gtin_of(name), facts) else None
+            is_spoiled = has_other_unit or not (stated is None or lot.is_labeled(stated))
+        if is_spoiled:
+            yield from ((name, member) for member in taken)
 
 
 def conflicts(context: EventContext) -> Iterator[tuple[str, str]]:

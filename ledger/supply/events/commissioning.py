@@ -254,7 +254,8 @@ class _Commissioner:
             rest = amount_of(vouching.take_exported_amount(self._context, quantity), amount.unit)
             if rest is None:
                 return
-            self._check_intake(item_class, f"{field}.item_class")
+            if code := vouching.refusal(self._context, item_class):
+                raise Rejected(code, f"{field}.item_class")
             amount = rest
         self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
@@ -291,8 +292,8 @@ class _Commissioner:
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)
         assert product is not None, "a lot's product is missing from the state"
-        if context.action.vouched:
-            self._check_intake(item_class)
+        if context.action.vouched and (code := vouching.refusal(context, item_class)):
+            raise Rejected(code)
         if product.packs_expire and (context.action.lot is None or lot.expires_ms is None):
             raise Rejected("supply.no_expiry", "lot")
         pack = _new_item(context, item_class, History((context.number,), 0))
@@ -327,15 +328,6 @@ class _Commissioner:
             lot = replace(lot, from_manufacturer=True, packaging=0)
         self._lots[item_class] = lot
         return lot
-
-    def _check_intake(self, item_class: str, field: str = "") -> None:
-        """Rejects new goods from outside the consortium (an intake) if the manufacturer has
-        commissioned their lot itself, or does not let others bring in the product."""
-        product = product_of(self._context.state, item_class)
-        if self._lots[item_class].from_manufacturer:
-            raise Rejected("supply.not_manufacturer", field)
-        if product is None or not product.intake:
-            raise Rejected("supply.intake_not_allowed", field)
 
     def _check_expiry(self, lot: LotEntry, product: ProductEntry, expires_ms: int) -> None:
         # An intake could otherwise make other members' undated goods expire.

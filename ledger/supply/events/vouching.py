@@ -4,6 +4,7 @@ An intake brings in goods that the ledger has never seen, or that a member shipp
 consortium. It never takes anything from a member (invariant 7 of docs/ledger.md).
 """
 
+from collections.abc import Iterator
 from hashlib import sha256
 
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.custody import Custody
+from ledger.supply.custody import Custody, lot_of, product_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
 from ledger.supply.holdings import ended, parts_of
@@ -51,6 +52,15 @@ def check_label(context: EventContext, item: str) -> None:
     has_key = not is_under(item, ())
     if has_key and is_under(item, context.foreign_prefixes):
         raise Rejected("supply.foreign_prefix")
+
+
+def refusal(context: EventContext, item_class: str) -> str | None:
+    """Returns a rejection code if no new goods of a lot may come from outside the consortium,
+    because its manufacturer commissioned it, or does not let others bring in the product."""
+    lot, product = lot_of(context.state, item_class), product_of(context.state, item_class)
+    if lot is not None and lot.from_manufacturer:
+        return "supply.not_manufacturer"
+    return None if product is None or product.intake else "supply.intake_not_allowed"
 
 
 def add_product(context: EventContext, gtin: str) -> ProductEntry:
@@ -110,18 +120,24 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
     context.write(item, entry)
 
 
+def exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
+    """Yields each exporter of unpacked goods like `quantity`, and their amount in millionths."""
+    prefix, unit = HOLDING.prefix_for(quantity.item_class), quantity.amount.unit
+    for key, holding in context.state.scan(prefix, HOLDING):
+        exporter, _, status = parts_of(key[len(prefix) :].decode("ascii"))
+        if status == "exported" and holding.amount is not None and holding.amount.unit == unit:
+            packed = 0 if holding.packed is None else millionths(holding.packed)
+            yield exporter, millionths(holding.amount) - packed
+
+
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
     """Matches `quantity`, which arrives from outside the consortium, with unpacked goods of its lot
     that members shipped out earlier, and moves those into stock. Returns the unmatched rest, in
     millionths of a unit."""
     item_class, unit = quantity.item_class, quantity.amount.unit
-    left, prefix = millionths(quantity.amount), HOLDING.prefix_for(quantity.item_class)
-    for key, holding in context.state.scan(prefix, HOLDING):
-        exporter, _, status = parts_of(key[len(prefix) :].decode("ascii"))
-        if status != "exported" or holding.amount is None or holding.amount.unit != unit:
-            continue
-        packed = 0 if holding.packed is None else millionths(holding.packed)
-        amount = amount_of(min(left, millionths(holding.amount) - packed), unit)
+    left = millionths(quantity.amount)
+    for exporter, count in exported(context, quantity):
+        amount = amount_of(min(left, count), unit)
         if amount is not None:
             goods = Tally()
             goods.add_amount(item_class, amount)

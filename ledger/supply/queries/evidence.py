@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from chain.block import Result
 from ledger.actions import Action
 from ledger.schema.goods import SupplyCapture
-from ledger.schema.supply_fields import ClassQuantities, ItemGroups
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
+from ledger.supply.naming import subjects_at
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
 _LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
@@ -48,10 +48,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
 """Maps each rejection code that suggests counterfeit or misused goods to the kind of alert that it
 raises and the events that it applies to."""
 
-_PATH: Final = re.compile(
-    r"actions\[(?P<action>[0-9]{1,6})\]\."
-    r"(?P<list>[a-z_]+)(?:\[(?P<index>[0-9]{1,6})\])?(?:\.names\[(?P<name>[0-9]{1,6})\])?"
-)
+_PATH: Final = re.compile(r"actions\[(?P<action>[0-9]{1,6})\]\.(?P<field>.+)")
 
 
 class Attempt(NamedTuple):
@@ -75,34 +72,4 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     # Returns and counts are not deliveries, so nobody announces them.
     is_return = kind == UNANNOUNCED and action.disposition == RETURNED
     if rule_of(action).effect in effects and not is_return:
-        yield Attempt(kind, _subjects(action, path))
-
-
-def _subjects(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
-    """Returns the item or lot that a rejection's field `path` points to in `action`, as a tuple of
-    one name. The tuple is empty if the path does not identify a single item or lot."""
-    match path["list"]:
-        case "items":
-            return _named(action.items, path)
-        case "outputs":
-            return _named(action.outputs, path)
-        case "parent":
-            return () if action.parent is None else (action.parent,)
-        case "quantities":
-            return _class_at(action.quantities, path)
-        case "output_quantities":
-            return _class_at(action.output_quantities, path)
-        case _:
-            return ()
-
-
-def _named(groups: ItemGroups, path: re.Match[str]) -> tuple[str, ...]:
-    if path["index"] is None or path["name"] is None:
-        return ()
-    group = groups[int(path["index"])]
-    name = group.names[int(path["name"])]
-    return (f"{group.stem}/{name}" if group.stem else name,)
-
-
-def _class_at(quantities: ClassQuantities, path: re.Match[str]) -> tuple[str, ...]:
-    return () if path["index"] is None else (quantities[int(path["index"])].item_class,)
+        yield Attempt(kind, subjects_at(action, path["field"]))

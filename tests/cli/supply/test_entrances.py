@@ -170,6 +170,15 @@ def test_same_document_with_other_facts_is_not_a_repeat(cli: SupplyCommands) -> 
         assert (capture(cli, event, {}) or {}).get("code") == "supply.event_exists", entrance
 
 
+def test_a_shipment_is_a_repeat_after_its_destination_changes_hands(cli: SupplyCommands) -> None:
+    event, gln = events_about(cli.delivered()[0])["ship"], names.gln("hospital-b")
+    cli.capture(US, event)
+    cli.ok("supply", "party", "assign", gln, "wholesaler", "--as", "hospital-b-administrator")
+    cli.ok("supply", "party", "register", gln, "--as", "wholesaler-administrator")
+    for entrance, capture in ENTRANCES.items():
+        assert capture(cli, event, {}) is None, entrance
+
+
 def test_other_event_under_a_substitutes_id_is_not_a_recording(cli: SupplyCommands) -> None:
     given = events_about(cli.delivered()[0])["give"] | {"eventID": "urn:own:given"}
     parsed = parse_document(cli.document(given).read_bytes()).events

@@ -13,6 +13,7 @@ from ledger.schema.goods import (
     ClaimDecide,
     ProductLabel,
     ProductRegister,
+    SupplyCapture,
     Vouch,
 )
 from ledger.schema.supply_fields import LOT_AMOUNT_MAX, LotFacts
@@ -140,7 +141,9 @@ def test_a_registered_product_is_taken_in_only_if_its_manufacturer_allows_it(
 
 def test_an_intake_cannot_change_the_expiry_of_other_goods(chain: SupplyHarness) -> None:
     assert vouch(chain, "wholesaler", A).ok
-    assert vouch(chain, "rival", B, expires_ms=1).code == "supply.lot_expiry_differs"
+    assert vouch(chain, "rival", B, expires_ms=1).ok
+    assert alerted(chain, "wholesaler") == ["intake.contested"]
+    assert places(chain, LOT_1) == {"wholesaler": 1}
     assert vouch(chain, "wholesaler", B, lot="L2", expires_ms=LATER_MS).ok
     again = vouch(chain, "wholesaler", pack("c", FOREIGN), lot="L2", expires_ms=LATER_MS + 1)
     assert again.code == "supply.lot_expiry_differs"
@@ -190,7 +193,9 @@ def test_no_more_of_a_lot_comes_back_than_was_exported(chain: SupplyHarness) -> 
     assert chain.commission("manufacturer", **some(20, lot())).ok
     assert chain.ship("manufacturer", None, **some(10, lot())).ok
     assert vouch(chain, "hospital", **some(6, lot())).ok
-    assert vouch(chain, "pharmacy", **some(5, lot())).code == "supply.not_manufacturer"
+    assert vouch(chain, "pharmacy", **some(11, lot())).code == "supply.not_manufacturer"
+    assert vouch(chain, "hospital", **some(5, lot())).code == "supply.not_manufacturer"
+    assert vouch(chain, "pharmacy", **some(5, lot())).ok  # This is only a claim.
     assert vouch(chain, "pharmacy", **some(4, lot())).ok
     assert places(chain, lot()) == {"manufacturer": 10, "hospital": 6, "pharmacy": 4}
     assert items.vouchers(chain.state, lot()) == ("hospital", "pharmacy")
@@ -346,5 +351,49 @@ def test_a_recall_finds_claimed_goods_and_their_patients(chain: SupplyHarness) -
     assert (found.organization, found.held[0].mantissa, found.dispensings) == ("hospital", 2, 1)
     dismissal = ClaimDecide("hospital", facts_of(claim), False)
     assert chain.submit("pharmacy-admin", dismissal).code == "claim.not_permitted"
-    assert chain.submit("hospital-admin", dismissal).ok
+    assert chain.submit("hospital-admin", dismissal).code == "claim.not_permitted"
+    assert chain.submit("regulator-admin", dismissal).ok
     assert chain.dispense("hospital", A).code == "supply.not_custodian"
+
+
+def test_a_claim_hides_no_evidence_about_other_goods(chain: SupplyHarness) -> None:
+    cloned, guessed = pack("a"), pack("guessed")
+    assert chain.commission("manufacturer", cloned, **some(5, lot())).ok
+    assert vouch(chain, "pharmacy", A).ok
+    for goods, fields in ((cloned,), {}), ((guessed,), {}), ((CASE,), {}), ((), some(1, lot())):
+        alone = vouch(chain, "hospital", *goods, **fields)
+        assert vouch(chain, "hospital", A, *goods, **fields).code == alone.code != "ok"
+    assert chain.ship("hospital", "hospital", A, guessed, vouched=True).ok
+    assert chain.dispense("hospital", guessed).code == "supply.unknown_item"
+    decoy = pack("a", UNREGISTERED)  # It sorts after the clone.
+    assert all(vouch(chain, member, decoy).ok for member in ("pharmacy", "hospital"))
+    assert chain.dispense("hospital", cloned, decoy).code == "supply.not_custodian"
+
+
+@pytest.mark.parametrize("spoiled", ["expiry", "unit", "export"])
+def test_an_intake_of_a_lot_that_a_copy_spoiled_is_a_claim(
+    chain: SupplyHarness, spoiled: str
+) -> None:
+    name = lot() if spoiled == "export" else LOT_1
+    assert chain.commission("manufacturer", expires_ms=LATER_MS, **some(5, lot())).ok
+    assert chain.ship("manufacturer", None, **some(5, lot())).ok
+
+    def intake(expires_ms: int, unit: str) -> SupplyCapture:
+        facts, amounts = LotFacts("L1", expires_ms), quantities((name, 5, 0, unit))
+        return chain.event("object", "ADD", "x", [], lot=facts, quantities=amounts, vouched=True)
+
+    real = intake(LATER_MS, "")
+    copy = intake(LATER_MS + (spoiled == "expiry"), "KGM" if spoiled == "unit" else "")
+    assert chain.capture("pharmacy", copy).ok
+    assert chain.capture("hospital", real).ok
+    assert chain.ship("hospital", "hospital", vouched=True, **some(5, name)).ok
+    assert "intake.contested" in alerted(chain, "pharmacy")
+    assert "hospital" not in places(chain, name)
+    assert chain.receive("hospital", **some(5, name)).code == "supply.contested"
+    assert chain.dispense("hospital", **some(5, name)).code == "supply.contested"
+    if spoiled == "export":
+        assert chain.ship("pharmacy", None, **some(5, name)).ok
+    else:
+        assert chain.declare("pharmacy", copy).ok
+    assert chain.capture("hospital", real).ok
+    assert places(chain, name) == {"hospital": 5}
