@@ -14,12 +14,12 @@ from ledger.schema.supply_fields import (
     EARLIER_DATES_MAX,
     EVENT_LOTS_MAX,
     MIXED_LOTS_MAX,
-    NAMES_MAX,
     OUTSIDE_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
     RECALLS_MAX,
     RECEIPTS_MAX,
+    RIVALS_MAX,
     AmendmentReason,
     Amount,
     ClassQuantities,
@@ -422,7 +422,7 @@ class ClaimEntry(Record, frozen=True):
 
     member: MemberId
     subject: Item
-    rivals: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=NAMES_MAX)]
+    rivals: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=RIVALS_MAX)]
     claimed_ms: Milliseconds
     goods: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
     upheld: bool = False

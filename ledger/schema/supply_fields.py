@@ -29,6 +29,8 @@ RECEIPTS_MAX: Final = 16
 OUTSIDE_MAX: Final = 8
 """How many out-of-range periods are kept per container, so that overlapping temperature reports
 count only once."""
+RIVALS_MAX: Final = 256
+"""The most members that a claim lists as having taken in its goods first."""
 UNITS_MAX: Final = 64
 """The maximum number of different units of measure in a total across lots."""
 MIXED_LOTS_MAX: Final = 64

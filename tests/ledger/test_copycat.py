@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from chain.ownership import owned
+from ledger.execute import ExecutionFailed
 from ledger.ids import (
     SUFFIX_BYTES,
     device_of,
@@ -144,6 +145,10 @@ class OwnedHarness(EdgeCaseHarness):
             return self.commit(prepared).results[0].code
         except InvalidMessage as error:
             return error.code
+        except ExecutionFailed as failure:
+            if failure.errors:
+                raise
+            return failure.refused[0].code
 
     def add_twin(self, victim: str, *, has_gateway_id: bool) -> None:
         entry, sender = self.entry_of(victim), self.owners.sender(victim)

@@ -13,7 +13,7 @@ from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
 from ledger.schema.goods import CLAIM, CLAIMED, VOUCHED, ClaimDecide, ClaimedEntry, ClaimEntry
-from ledger.schema.supply_fields import ClassQuantity
+from ledger.schema.supply_fields import RIVALS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
 from ledger.supply.events import vouching
@@ -61,7 +61,7 @@ def contest(context: EventContext) -> bool:
     if claim is not None:
         raise Rejected("supply.contested", "event")
     goods = _claim_goods(context, lacking) if context.rule.effect == "commission" else Tally()
-    rivals = tuple(sorted({rival for _, rival in contested}))
+    rivals = tuple(sorted({rival for _, rival in contested}))[:RIVALS_MAX]
     claim = ClaimEntry(member, next(iter(lacking)), rivals, context.now_ms, goods.contents())
     CLAIM.put(state, member, facts, entry=claim)
     items = (item for item in context.named() if item in lacking or _creates(context, item))

@@ -397,3 +397,22 @@ def test_an_intake_of_a_lot_that_a_copy_spoiled_is_a_claim(
         assert chain.declare("pharmacy", copy).ok
     assert chain.capture("hospital", real).ok
     assert places(chain, name) == {"hospital": 5}
+
+
+@pytest.mark.parametrize("exporter", [None, "wholesaler"])
+def test_an_annulled_intake_counts_nowhere(chain: SupplyHarness, exporter: str | None) -> None:
+    if exporter:
+        assert vouch(chain, exporter, A).ok
+        assert chain.ship(exporter, None, A).ok
+    assert vouch(chain, "pharmacy", A).ok
+    claim = chain.event("object", "ADD", "x", [A], lot=LotFacts("L1", None), vouched=True)
+    assert chain.capture("hospital", claim).ok
+    for member, code in (("regulator", "claim.not_permitted"), ("hospital", "ok")):
+        decision = ClaimDecide(member, facts_of(claim), True)
+        assert chain.submit("regulator-admin", decision).code == code
+    assert chain.capture("hospital", claim).ok
+    assert chain.custody(A).entry.vouch == Vouch("hospital", exporter)
+    assert "pharmacy" not in items.vouchers(chain.state, LOT_1)
+    entry = LOT.get(DecodedState(chain.state), LOT_1)
+    assert entry is not None
+    assert (entry.pieces, places(chain, LOT_1)) == (1, {"hospital": 1})
