@@ -91,7 +91,7 @@ VALUES = {
     **dict.fromkeys(("patient", "into", "principal", "proposal"), ID),
     **dict.fromkeys(("recall", "verification", "proxy"), ID),
     **dict.fromkeys(("record", "transaction", "erasure", "hold", "plan"), LONG_ID),
-    **dict.fromkeys(("emergency", "request", "change"), LONG_ID),
+    **dict.fromkeys(("emergency", "request", "change", "claims"), LONG_ID),
     **dict.fromkeys(("item", "subject"), PACK),
     "access": "ab" * 40,
     "event": "urn:uuid:1",
