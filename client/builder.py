@@ -4,9 +4,11 @@ The module does no I/O and reads no clock; randomness is passed in. A builder co
 of one transaction, which the ledger accepts or rejects as a whole.
 """
 
+import hmac
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
@@ -32,12 +34,12 @@ from client.crypto.category import (
     new_category_key,
 )
 from client.crypto.category import seal_category_key as seal_to
-from client.crypto.content import DataKey, content_id_of, seal_content
+from client.crypto.content import ContentId, DataKey, SealedContent, content_id_of, seal_content
 from client.crypto.handover import seal_handover
-from client.crypto.label import label_of
+from client.crypto.label import NO_LABEL, label_of
 from client.crypto.note import seal_note
 from client.crypto.product_key import KEY_BYTES, seal_product_key
-from client.crypto.sealing import Random
+from client.crypto.sealing import Random, seeded
 from client.crypto.shares import Custodians, commitment_of, split
 from client.transfers import transfer_s
 from client.wallets.wallet import Wallet
@@ -172,6 +174,8 @@ class TransactionBuilder:
     """The staff member for whom a service writes records, or None if it writes for itself."""
     custodians: Custodians | None = None
     """Who gets shares of the covered keys that this builder creates. Only a gateway may set it."""
+    seed: bytes | None = field(default=None, repr=False)
+    """A secret with which another builder encrypts the same records to the same attachments."""
     _actions: list[Action] = field(default_factory=list)
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
@@ -275,7 +279,8 @@ class TransactionBuilder:
     def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
         """Registers a patient who has no keys yet, and returns their general category's key. That
         key is sealed only to `author`, the sender's organization. `patient` comes from `new_id`."""
-        key = new_category_key(self._new_category(patient), self.random)
+        category = self._random_for(b"category", patient)(CATEGORY_BYTES)
+        key = self._first_key(self._new_category(patient, category), (author,))
         seals = self._seal(key, (author,))
         self._actions.append(PatientRegister(patient, key.name.category, seals))
         return self._with_shares(key)
@@ -300,7 +305,7 @@ class TransactionBuilder:
         Otherwise the sender becomes an additional author in that category.
         """
         name = self._new_category(owner, category)
-        key = new_category_key(name, self.random)
+        key = self._first_key(name, recipients)
         self._actions.append(CategoryOpen(owner, name.category, self._seal(key, recipients)))
         return self._with_shares(key)
 
@@ -486,7 +491,7 @@ class TransactionBuilder:
             sender = self.sender
             record = new_record_id(key.name.owner, self.random(16), sender.author, sender.principal)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
-        sealed = seal_content(content, content_id, key, self.random, label_of(content))
+        sealed = self._encrypt(content, content_id, key, label_of(content))
         digest = self._attach(sealed.attachment)
         self._references[record, 1] = sealed.reference
         name = key.name
@@ -501,7 +506,7 @@ class TransactionBuilder:
         name = key.name
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
-        sealed = seal_content(document, content_id, key, self.random)
+        sealed = self._encrypt(document, content_id, key, NO_LABEL)
         digest = self._attach(sealed.attachment)
         return EventContent(name.category, name.epoch, digest, sealed.key_commitment)
 
@@ -527,7 +532,7 @@ class TransactionBuilder:
         """Adds `content` as a new version of `record`, encrypted under the category `key`.
         `version` must be the current version number plus one."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
-        sealed = seal_content(content, content_id, key, self.random, label_of(content))
+        sealed = self._encrypt(content, content_id, key, label_of(content))
         digest = self._attach(sealed.attachment)
         self._references[record, version] = sealed.reference
         name = key.name
@@ -622,6 +627,22 @@ class TransactionBuilder:
     def _new_category(self, owner: bytes, category: bytes | None = None) -> CategoryName:
         chosen = self.random(CATEGORY_BYTES) if category is None else category
         return CategoryName(owner, chosen, self.sender.author, 0)
+
+    def _random_for(self, *inputs: object) -> Random:
+        """Returns a source of random bytes that repeats only for the same `seed` and `inputs`."""
+        if self.seed is None:
+            return self.random
+        return seeded(hmac.digest(self.seed, msgpack.encode(inputs), "sha256"))
+
+    def _first_key(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
+        return new_category_key(name, self._random_for(b"key", name, recipients))
+
+    def _encrypt(
+        self, content: bytes, content_id: ContentId, key: CategoryKey, label: bytes
+    ) -> SealedContent:
+        # The data key depends on every input, so no key and nonce ever encrypt two plaintexts.
+        random = self._random_for(b"content", content, content_id, key.secret, label)
+        return seal_content(content, content_id, key, random, label)
 
     def _seal(self, key: CategoryKey, recipients: tuple[Recipient, ...]) -> bytes:
         return self._attach_sealed(seal_to(key, self.network.chain_id, recipients))

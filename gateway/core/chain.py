@@ -17,6 +17,7 @@ from client.crypto.sealing import Random
 from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
 from gateway.core.contents import Contents
+from gateway.core.errors import Unavailable
 from gateway.core.turns import Turns
 from ledger import queries
 from ledger.access.decision import Actor, is_suspended
@@ -180,18 +181,25 @@ class Chain:
         held = (each.public for each in self.wallet.organization_keys)
         return entry.encryption_key if entry and entry.encryption_key in held else None
 
-    def builder(self) -> TransactionBuilder:
+    def builder(self, seed: bytes | None = None) -> TransactionBuilder:
         """Returns a builder for a new transaction sent by the gateway's service principal."""
         wallet = self.wallet
         if wallet.pending_signing_seeds:
             # The old key may have been revoked in a block that `ServiceKeys` has not processed yet.
             entry = queries.principal(self.state, wallet.principal)
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
-        return TransactionBuilder(self.network, wallet, self.random)
+        return TransactionBuilder(self.network, wallet, self.random, seed=seed)
 
     async def is_current(self) -> bool:
         """Returns whether a quorum confirms, in a few attempts, that this node has every block."""
         return await is_current(self.confirm_current)
+
+    def unanswered(self, task: str) -> Unavailable:
+        """Returns the error for a read that failed because the validators did not do `task`."""
+        if self.can_commit():
+            cause = f"enough validators are connected, but they took too long to {task}"
+            return Unavailable("network.timeout", cause)
+        return Unavailable(NoQuorum.code, f"too few validators are connected to {task}")
 
     def tip(self) -> Header:
         """Returns the header of the latest block."""

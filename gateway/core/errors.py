@@ -1,8 +1,6 @@
 """Exceptions for failed record reads. Messages never identify a record, person or key."""
 # ruff: noqa: N818 - each name completes "the record is ..."
 
-from typing import Final
-
 from chain.errors import Kind, MedlockError
 from ledger.access.decision import WHY, Decision
 
@@ -66,6 +64,3 @@ class Unavailable(ReadError):
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code, cause)
         self.retry_after_s = retry_after_s
-
-
-NO_QUORUM: Final = "network.no_quorum"

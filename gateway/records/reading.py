@@ -26,7 +26,7 @@ from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
-from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
+from gateway.core.errors import Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
@@ -318,7 +318,11 @@ class AuditedReader:
             if isinstance(outcome, _Permitted) and outcome.logged is not None:
                 listed.append(Listed(each.record, version, outcome.logged.access))
             elif isinstance(outcome, _Permitted | Unavailable):
-                error = outcome if isinstance(outcome, Unavailable) else _no_quorum()
+                error = (
+                    outcome
+                    if isinstance(outcome, Unavailable)
+                    else self._chain.unanswered("log the access")
+                )
                 failed[Listed(each.record, version, b"")] = error
         return listed, failed
 
@@ -631,7 +635,7 @@ class AuditedReader:
             if is_deferrable and await self._has_keys(plans):
                 lines.append((claim, plans))
             else:
-                settled |= dict.fromkeys(plans, _no_quorum())
+                settled |= dict.fromkeys(plans, self._chain.unanswered("log the access"))
         if not lines:
             return settled
         error = await self._chain.in_thread(
@@ -665,10 +669,6 @@ class AuditedReader:
     def _committed_local_log(self) -> LocalLogEntry:
         """Returns how many local log lines this gateway has committed, and the last line's hash."""
         return patient_queries.local_log(self._chain.state, self._chain.member)
-
-
-def _no_quorum() -> Unavailable:
-    return Unavailable(NO_QUORUM, "too few validators are connected to log the access")
 
 
 def _unsettled() -> Unavailable:

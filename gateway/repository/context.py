@@ -86,7 +86,7 @@ class OmittedRecords:
             fix = "search again; if this persists, read by id and contact the operator"
             yield _incomplete(text, fix, "http.request")
         if self.unconfirmed:
-            text = "records that need a consent were not searched because there is no quorum"
+            text = "records that need a consent were not searched because no quorum answered"
             fix = "search again later; if this persists, contact the operator"
             yield _incomplete(text, fix, "http.request")
         if self.unopened:

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import replace as replace_fields
 
 from client.fhir_json import Value
-from gateway.core.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
+from gateway.core.errors import Denied, Erased, ReadError, Unavailable
 from gateway.fhir.audit import audit_event
 from gateway.fhir.consents import consent_resource, request_resource, to_draft
 from gateway.fhir.identity import (
@@ -208,7 +208,7 @@ async def read(context: Context, resource_type: str, fhir_id: str) -> FoundVersi
     if context.requester.is_app:
         raise unknown()
     if not await _is_confirmed(context, resource_type):
-        raise _unconfirmed()
+        raise context.store.chain.unanswered("confirm the consents")
 
     def fetch() -> Resource | None:
         with context.view(logged_only=False) as view:
@@ -230,10 +230,6 @@ async def _is_confirmed(context: Context, resource_type: str) -> bool:
     if resource_type == "AuditEvent" and context.caller.is_privacy_officer:
         return True
     return await context.store.chain.is_current()
-
-
-def _unconfirmed() -> Unavailable:
-    return Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
 
 
 def _ids(query: Query) -> list[str]:
@@ -341,7 +337,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
         opened, denials = await opened_for(context, scope_of(query))
         stored = await _stored(context, query)
         if context.omitted.unconfirmed and not (candidates or stored or is_provenance):
-            raise _unconfirmed()
+            raise context.store.chain.unanswered("confirm the consents")
         listed = partial(_page, candidates, stored, query, position, tip_ms)
         found = await context.in_search_thread(listed)
         records = [each[:-1] for each in found.matches if each not in built]

@@ -34,7 +34,7 @@ async def as_updates(context: Context, entries: Sequence[Entry]) -> Sequence[Ent
     found: Mapping[Lookup, Sequence[str]] = {}
     if any(each.query is not None for _, each in patches):
         conditions, people = await context.in_thread(
-            lambda: (lookups(entries), PatientEntries(context, entries))
+            lambda: (lookups(entries), PatientEntries(context, entries, context.random_for))
         )
         found = await match_entries(context, entries, conditions, people)
     records = [

@@ -4,11 +4,12 @@ A write is rejected with 409 if it would mix two people's records: if it pairs a
 number with another person's details, or its update or condition matches another person's Patient.
 """
 
-from collections.abc import Collection, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
+from client.crypto.sealing import Random
 from client.wire import CORRECTION_HEADER
 from gateway.fhir.bundles import Entry, Resource
 from gateway.fhir.categories import tagged_category
@@ -59,10 +60,12 @@ class PatientEntries:
     """Matches the Patients in one FHIR transaction to known patients, and assigns their pseudonyms.
     Its `new` attribute lists the patients who must be registered on the ledger."""
 
-    def __init__(self, context: Context, entries: Sequence[Entry]) -> None:
+    def __init__(
+        self, context: Context, entries: Sequence[Entry], random_for: Callable[[Entry], Random]
+    ) -> None:
         self.new: list[NewPatient] = []
         self._demo_wallets = context.caller.wants_demo_wallets
-        self._random_for = context.random_for
+        self._random_for = random_for
         self._may_update = context.caller.may("u", "Patient")
         self._is_service = context.caller.is_service
         self._is_repeatable = context.caller.idempotency_key is not None and any(

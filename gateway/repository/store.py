@@ -3,11 +3,14 @@
 from dataclasses import dataclass, field
 from datetime import tzinfo
 
+from client.crypto.category import CategoryKey
+from client.crypto.content import DataKey
 from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.core.fence import Fence
 from gateway.core.index_status import IndexStatus
-from gateway.core.turns import Claims, Turns
+from gateway.core.seeds import UNFINISHED_MAX, Seeds
+from gateway.core.turns import Claims
 from gateway.fhir.categories import CategoryRules
 from gateway.index.record_index import RecordIndex
 from gateway.keys.keyring import Keyring
@@ -16,6 +19,21 @@ from gateway.patients.known_patients import KnownPatients
 from gateway.patients.persons import Persons
 from gateway.records.reading import AuditedReader
 from gateway.records.writing import RecordWriter
+from gateway.repository.conditional_lock import ConditionalLock
+from limits.table import FairTable
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Upload:
+    """A raw Binary in the attachment store: its keys, its ciphertext's hash and size in bytes, and
+    the `fingerprint` by which a retry is recognized."""
+
+    data_key: DataKey
+    key: CategoryKey
+    digest: bytes
+    size: int
+    fingerprint: tuple[bytes, bytes, bytes]
+    """The JSON before the data, the SHA-256 of the body, and the JSON after the data."""
 
 
 @dataclass(slots=True, kw_only=True, repr=False)
@@ -35,7 +53,11 @@ class ResourceStore:
     search_executor: FairExecutor
     time_zone: tzinfo
     category_rules: CategoryRules
-    conditional: Turns = field(default_factory=Turns)
-    """The lock that makes conditional writes run one at a time, to prevent duplicates."""
+    seeds: Seeds
+    uploads: FairTable[bytes, bytes, Upload] = field(
+        default_factory=lambda: FairTable(UNFINISHED_MAX)
+    )
+    """The raw Binaries whose write is unfinished, by caller and record ID."""
+    conditional: ConditionalLock = field(default_factory=ConditionalLock)
     names: Claims = field(default_factory=Claims)
     """The locks on the client-assigned ids that are being created."""

@@ -6,13 +6,17 @@ keys against the state, so that invalid requests are rejected before anything is
 
 import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from hashlib import sha256
 from typing import Final
+
+from msgspec import msgpack
 
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
+from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
 from gateway.core.errors import Denied, Erased
 from gateway.fhir.bundles import Entry
@@ -32,6 +36,7 @@ from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources
 from gateway.repository.client_ids import VERSION_CONFLICT
+from gateway.repository.conditional_lock import StepAside, changed_topics, searched_topics
 from gateway.repository.conditions import match_entries
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
@@ -99,13 +104,14 @@ class Transaction:
         self._context, self._store = context, context.store
         self._mark, self._expects_new = mark, expects_new
         self._entries = tuple(map(_without_ledger_data, entries))
-        self._patients = PatientEntries(context, self._entries)
+        self._patients = PatientEntries(context, self._entries, self._random_for)
         self._conditions = lookups(self._entries)
         self._names = client_ids.new_names(self._entries)
         self._is_repeatable = context.caller.idempotency_key is not None
-        first = self._entries[:1] if self._is_repeatable else ()
-        self._repeat = [context.random_for(each)(16) for each in first]
-        """Names the lock at which a retry waits, instead of sending the same content again."""
+        self._repeat = self._repeat_name()
+        self._seed: bytes | None = None
+        self._searched = searched_topics(self._conditions)
+        self._step_aside: StepAside | None = None
         self._type_of = cache(context.store.record_index.type_of)
         self.changes: list[_Change] = []
         self._requests: list[tuple[Step, AccessRequest]] = []
@@ -122,13 +128,38 @@ class Transaction:
         """Keeps other writes from creating what this one looks up, so that the later of two finds
         what the earlier has created. Raises `Busy` after waiting too long."""
         store = self._store
-        async with (
-            store.names.claimed(self._repeat) if self._repeat else nullcontext(),
-            store.conditional if self._conditions else nullcontext(),
-            store.names.claimed(self._names),
-            store.known_patients.claimed(self._patients.people),
-        ):
+        async with AsyncExitStack() as held:
+            hold = held.enter_async_context
+            if self._repeat is not None:
+                await hold(store.names.claimed([self._repeat]))
+                caller = self._context.requester.principal
+                self._seed = held.enter_context(store.seeds.attempt(caller, self._repeat))
+            await hold(store.names.claimed(self._names))
+            await hold(store.known_patients.claimed(self._patients.people))
+            if self._conditions:  # This lock comes last, so its holder waits for no other.
+                self._step_aside = await hold(store.conditional.held(self._searched))
             yield
+
+    def _repeat_name(self) -> bytes | None:
+        """Returns the name that this write shares with its retries, which wait for it and reuse its
+        seed. Returns None for plain creates, because each repeat of those is a new write."""
+        context, entries = self._context, self._entries
+        if self._is_repeatable:
+            return context.random_for(entries[0])(16) if entries else None
+        methods = {each.request.method for each in entries if each.request}
+        if context.token is None and methods == {"POST"}:
+            return None
+        name = sha256(context.requester.principal)
+        for each in entries:
+            name.update(msgpack.encode(each.request))
+            name.update(canonical(each.resource))
+        return name.digest()
+
+    def _random_for(self, entry: Entry, owner: bytes = b"") -> Random:
+        """Returns the source of the new IDs for `entry`, which the ciphertext depends on."""
+        if self._is_repeatable or self._seed is None:
+            return self._context.random_for(entry, owner)
+        return seeded(self._seed + entry.index.to_bytes(4) + owner)
 
     async def plan(self) -> None:
         """Works out the `changes`. Raises `FhirProblem`, `Rejected` or `ReadError` if they are not
@@ -171,6 +202,10 @@ class Transaction:
         destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
         room = min(limits.actions_max, limits.attachments_max) // 4
         is_small = not moving and len(self.changes) + len(self._requests) <= room
+        size = sum(len(each.content) for each in self.changes)
+        if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
+            steps = [each.step for each in self.changes]
+            self._step_aside(await self._context.in_thread(partial(changed_topics, steps)))
         async with self._logging_rejections():
             written = await self._store.writer.write(
                 destinations,
@@ -178,6 +213,7 @@ class Transaction:
                 actor=self._context.requester.principal,
                 patients=self._patients.new,
                 token=self._context.token,
+                seed=self._seed,
                 has_room=is_small and any(each.category for each in destinations),
             )
         return written.committed.height
@@ -319,7 +355,7 @@ class Transaction:
         return record_id(new)
 
     def _new_record(self, entry: Entry, owner: bytes) -> bytes:
-        request, random = entry.request, self._context.random_for(entry, owner)
+        request, random = entry.request, self._random_for(entry, owner)
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
             return client_ids.new_record(self._store, owner, *name, random)

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
-from chain.errors import Rejected
+from chain.errors import InvalidMessage, Rejected
 from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Entry
 from gateway.fhir.planning import lookups
@@ -15,10 +15,13 @@ from gateway.repository.patching import as_updates
 from gateway.repository.patient_entries import with_corrections
 from gateway.repository.transactions import Transaction
 from node.backend import Busy
+from node.blocks.mempool import COMMITTED_ALREADY
 
 T = TypeVar("T")
 _ATTEMPTS_MAX: Final = 3
-LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists", FENCED})
+LOST_RACE: Final = frozenset(
+    {VERSION_CONFLICT, "record.exists", "principal.exists", FENCED, COMMITTED_ALREADY}
+)
 """The ledger's error codes for a write that lost a race. The winning write may be an earlier
 request with the same idempotency key."""
 
@@ -62,7 +65,7 @@ class EntryWrites:
 
 
 async def _lost_race_on_ledger(error: Exception) -> bool:
-    return isinstance(error, Rejected) and error.code in LOST_RACE
+    return isinstance(error, Rejected | InvalidMessage) and error.code in LOST_RACE
 
 
 async def retry_lost_races(

@@ -87,7 +87,10 @@ def follow_block(
     rejected: list[AttachmentRef] = []
     remote: dict[bytes, int] = {}
     for transaction, result in zip(transactions, results, strict=True):
-        (kept if result.ok else rejected).extend(transaction.attachments)
+        if result.ok:
+            kept += transaction.attachments
+        elif result.code != "gateway.fenced":  # A fenced write names its attachments again.
+            rejected += transaction.attachments
         if skipped is not None and result.ok:
             left = skipped(transaction)
             remote |= {ref.hash: ref.size for ref in transaction.attachments if ref.hash in left}

@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from chain.errors import Rejected
+from chain.errors import InvalidMessage, Rejected
 from chain.transaction import BODY, SIGNED
 from client.builder import Provision
 from client.wallets.wallet import load_wallet
@@ -47,6 +47,9 @@ async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
 def gossip(node: Solo, offered: Offered) -> bytes:
     """Puts a transaction into the mempool, even if the ledger will reject it. Returns its ID."""
     (admitted,) = node._admission.admit([offered], node.genesis.parameters, strict=False)
+    if isinstance(admitted, InvalidMessage):  # A retry has committed the same ciphertext.
+        assert admitted.code == "attachment.committed_already"
+        return SIGNED.decode(offered.raw).id
     return node._take(admitted)
 
 

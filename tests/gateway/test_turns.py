@@ -20,7 +20,7 @@ async def test_requests_give_up_behind_one_that_does_not_finish(
     async with served(hospitals, tmp_path) as harness:
         gateway = harness.a.gateway
         for held in (
-            gateway.resources.conditional,
+            gateway.resources.conditional.held(set()),
             gateway.known_patients.claimed([demographics_of(liz, 0)]),
         ):
             with monkeypatch.context() as patch:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from client.epcis.capture import (
     CaptureFailed,
-    Ledger,
+    Outcome,
     capture_events,
     check_limits,
     event_too_large,
@@ -30,6 +30,7 @@ from client.epcis.planning import (
 )
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
+from gateway.core.seeds import Seeds
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import to_problem
 from gateway.epcis.service.events import Events
@@ -41,6 +42,7 @@ from gateway.epcis.service.jobs import (
     JobError,
     JobStore,
 )
+from gateway.epcis.service.local_ledger import LocalLedger
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
@@ -59,11 +61,14 @@ RETRY_S_MAX: Final = 10.0
 class Captures:
     """The gateway's EPCIS capture service. Runs in the event loop."""
 
-    def __init__(self, chain: Chain, ledger: Ledger, events: Events, storage: JobStore) -> None:
+    def __init__(
+        self, chain: Chain, ledger: LocalLedger, events: Events, storage: JobStore
+    ) -> None:
         self._chain = chain
         self._ledger = ledger
         self._events = events
         self._storage = storage
+        self._seeds = Seeds(chain.random)
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
         self._quota = FairBudget(RUNNING_BYTES_MAX)
@@ -87,7 +92,7 @@ class Captures:
         if others:
             cause = "the event has too many items; use POST /capture, which splits it"
             raise event_too_large(event, cause)
-        outcome = await capture_events(self._ledger, [event])
+        outcome = await self._attempt([event])
         if outcome.failure is not None:
             raise outcome.failure
         key = outcome.captured[0].key
@@ -100,6 +105,10 @@ class Captures:
             "the event was captured and need not be resent, but this node cannot read it yet; "
             "query for it shortly",
         )
+
+    async def _attempt(self, events: Sequence[PlannedEvent]) -> Outcome:
+        with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
+            return await capture_events(self._ledger.with_seed(seed), events)
 
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
@@ -164,7 +173,7 @@ class Captures:
         record that keeps the file of an intake."""
         captured, errors, record = [], [], None
         for events in [job.to_do] if job.behaviour == "rollback" else [(it,) for it in job.to_do]:
-            outcome = await _with_retries(partial(capture_events, self._ledger, events))
+            outcome = await _with_retries(partial(self._attempt, events))
             captured += [each.event for each in outcome.captured]
             record = outcome.record
             if outcome.failure is not None:

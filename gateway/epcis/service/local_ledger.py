@@ -2,7 +2,8 @@
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from copy import copy
+from typing import Self, TypeVar
 
 from chain.codec import Codec
 from chain.genesis import Parameters
@@ -50,12 +51,21 @@ class LocalLedger:
         self._events = events
         self._indexer = indexer
         self.now_ms = chain.clock.wall_ms
-        self.builder = chain.builder
+        self._seed: bytes | None = None
         self.in_thread = chain.in_thread
 
     @property
     def wallet(self) -> Wallet:
         return self._chain.wallet
+
+    def with_seed(self, seed: bytes) -> Self:
+        """Returns a copy whose builders use `seed`."""
+        ledger = copy(self)
+        ledger._seed = seed  # noqa: SLF001 - the same class
+        return ledger
+
+    def builder(self) -> TransactionBuilder:
+        return self._chain.builder(self._seed)
 
     async def value(self, key: bytes, codec: Codec[T]) -> T | None:
         return await self.in_thread(lambda: decoded(self._chain.state).read(key, codec))

@@ -8,17 +8,17 @@ import asyncio
 import base64
 import re
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 from typing import Final
 
 from aiohttp import web
 
-from chain.errors import Rejected
+from chain.errors import InvalidMessage, Rejected
 from client.crypto.category import CategoryKey
 from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.crypto.label import encode_label
+from gateway.core.chain import NoQuorum
 from gateway.fhir.bundles import Request, location
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
@@ -35,6 +35,8 @@ from gateway.records.writing import Destination, Draft
 from gateway.repository.errors import unknown
 from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.repository.resolving import resolve_record
+from gateway.repository.store import Upload
+from gateway.repository.writes import LOST_RACE
 from node.api.server.bodies import body_chunks
 from node.api.server.body_memory import HELD
 from node.api.server.limits import STREAM_BYTES
@@ -56,16 +58,6 @@ _SANDBOX_HEADERS: Final = {
 same origin as the web app."""
 _BASE64_GROUP_BYTES: Final = 3 << 14
 """How many bytes are base64-encoded at a time. It is a multiple of three, to avoid padding."""
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class _Uploaded:
-    """A stored upload: the keys that encrypt it, and its ciphertext's hash and size in bytes."""
-
-    data_key: DataKey
-    key: CategoryKey
-    digest: bytes
-    size: int
 
 
 async def create(context: RequestContext) -> web.Response:
@@ -113,30 +105,45 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     async with context.store.names.claimed([record]):
         record, is_stored = await context.in_thread(find)
         if is_stored:
-            return await _repeated(context, record, {"contentType": media_type, **rest})
+            context.store.uploads.pop(context.caller.requester.principal, record)
+            return await _repeated(
+                context, record, {"contentType": media_type, **rest}, await _body_hash(context)
+            )
         return await _store(context, record, destination, (media_type, size, rest))
 
 
-async def _repeated(context: RequestContext, record: bytes, described: Resource) -> web.Response:
-    """Answers a retry of the upload that created `record`. Comparing the two is a logged read."""
-    sent, stored = sha256(), sha256()
-    async for chunk in body_chunks(context.request):
-        sent.update(chunk)
+async def _repeated(
+    context: RequestContext, record: bytes, described: Resource, sent: bytes
+) -> web.Response:
+    """Answers a retry of the upload that created `record`. `sent` is the SHA-256 of its body.
+    Comparing the two is a logged read."""
+    stored = sha256()
     stream = await context.store.reader.stream(context.caller.requester, record, 1)
     parts = BinaryParts(stream.chunks, context.store.chain)
     await parts.open()
     is_same_type = parts.media_type == described["contentType"]
     async for chunk in parts.as_bytes():
         stored.update(chunk)
-    if not is_same_type or sent.digest() != stored.digest():
-        raise problem(
-            422,
-            "binary.key_reused",
-            "a different Binary was uploaded with this Idempotency-Key",
-            "http.idempotency-key",
-            fix="use a new key for each upload",
-        )
+    if not is_same_type or sent != stored.digest():
+        raise _key_reused()
     return _response(context, record, stream.entry.timestamp_ms, described, 200)
+
+
+async def _body_hash(context: RequestContext) -> bytes:
+    body = sha256()
+    async for chunk in body_chunks(context.request):
+        body.update(chunk)
+    return body.digest()
+
+
+def _key_reused() -> FhirProblem:
+    return problem(
+        422,
+        "binary.key_reused",
+        "a different Binary was uploaded with this Idempotency-Key",
+        "http.idempotency-key",
+        fix="use a new key for each upload",
+    )
 
 
 async def _store(
@@ -149,7 +156,7 @@ async def _store(
     media_type, size, rest = binary
     head, tail = head_and_tail(media_type, rest)
     key = await context.store.writer.key_for(destination.owner, destination.category)
-    uploaded = await _upload(context, record, key, (head, size, tail))
+    uploaded = await _upload_once(context, record, key, (head, size, tail))
 
     def compose(draft: Draft) -> None:
         if draft.key(destination).name != key.name:
@@ -159,19 +166,43 @@ async def _store(
             )
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
-    async with context.store.record_index.being_written([record]):
-        try:
-            written = await context.store.writer.write(
-                [destination], compose, actor=context.caller.requester.principal
-            )
-        except Rejected as rejection:
-            if rejection.code != "record.exists":
-                raise
-            raise Busy(
-                "gateway.busy", "an earlier upload with this key has just been committed"
-            ) from None
-        described: Resource = {"contentType": media_type, **rest}
-        return await _created(context, record, written.committed.height, key, described)
+    store, caller = context.store, context.caller.requester.principal
+    described: Resource = {"contentType": media_type, **rest}
+    try:
+        async with store.record_index.being_written([record]):
+            written = await store.writer.write([destination], compose, actor=caller)
+            store.uploads.pop(caller, record)
+            return await _created(context, record, written.committed.height, key, described)
+    except (Rejected, InvalidMessage) as error:
+        store.uploads.pop(caller, record)
+        if error.code not in LOST_RACE:
+            raise
+    _, body_hash, _ = uploaded.fingerprint
+    return await _repeated(context, record, described, body_hash)
+
+
+async def _upload_once(
+    context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
+) -> Upload:
+    """Returns the upload of an earlier attempt if it is still usable, and otherwise a new one. See
+    `_upload` for the arguments."""
+    store, caller = context.store, context.caller.requester.principal
+    earlier = store.uploads.get(caller, record)
+    if (
+        earlier is not None
+        and earlier.key.name == key.name
+        and await context.in_thread(partial(store.chain.is_fetched, earlier.digest))
+    ):
+        head, _, tail = parts
+        if earlier.fingerprint != (head, await _body_hash(context), tail):
+            raise _key_reused()
+        return earlier
+    if not store.chain.can_commit():  # The upload would only use up the quota.
+        raise NoQuorum(submitted=False)
+    upload = await _upload(context, record, key, parts)
+    if context.caller.idempotency_key is not None:
+        store.uploads.put(caller, record, upload)
+    return upload
 
 
 async def _declared_size(context: RequestContext) -> int:
@@ -205,7 +236,7 @@ def _no_owner(status: int) -> FhirProblem:
 
 async def _upload(
     context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
-) -> _Uploaded:
+) -> Upload:
     """Encrypts the request body as it arrives, and writes it to the node's attachment store as the
     content of `record`. `key` is the category key. `parts` is (the Binary's JSON before the data,
     the body's size in bytes, the JSON after the data)."""
@@ -225,20 +256,22 @@ async def _upload(
         raise Busy("attachment.quota", QUOTA_EXCEEDED) from None
     try:
         await context.in_thread(lambda: writer.write(sealer.update(head)))
-        await _copy_body(context, sealer, writer, body_size)
+        body_hash = await _copy_body(context, sealer, writer, body_size)
         digest = await context.in_thread(lambda: _finish_upload(sealer, writer, tail))
     finally:
         await context.in_thread(writer.close)
     chain.uploaded(digest, size)
-    return _Uploaded(data_key, key, digest, size)
+    return Upload(data_key, key, digest, size, (head, body_hash, tail))
 
 
 async def _copy_body(
     context: RequestContext, sealer: ContentSealer, writer: AttachmentWriter, size: int
-) -> None:
-    buffer, seen = bytearray(), 0
+) -> bytes:
+    """Encrypts the body into `writer`, and returns the SHA-256 of the body."""
+    buffer, seen, body = bytearray(), 0, sha256()
 
     def step(raw: bytes) -> None:
+        body.update(raw)
         writer.write(sealer.update(base64.b64encode(raw)))
 
     async for chunk in body_chunks(context.request):
@@ -254,6 +287,7 @@ async def _copy_body(
     if seen != size:
         raise _size_mismatch()
     await context.in_thread(lambda: step(bytes(buffer)))
+    return body.digest()
 
 
 def _size_mismatch() -> FhirProblem:

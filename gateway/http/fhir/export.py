@@ -11,7 +11,7 @@ from typing import Final
 from aiohttp import web
 
 from client.fhir_json import Value, canonical
-from gateway.core.errors import NO_QUORUM, ReadError, Unavailable
+from gateway.core.errors import ReadError
 from gateway.fhir.identity import instant
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
@@ -174,7 +174,7 @@ class _Files:
         while waiting := [*waiting, *islice(lines, PAGE - len(waiting))]:
             _job(context)
             if not await context.store.chain.is_current():
-                raise Unavailable(NO_QUORUM, "too few validators are connected to check consents")
+                raise context.store.chain.unanswered("confirm the consents")
             count, outcomes = await self._store.reader.reopen(
                 job.requester, waiting, partial(is_included, job)
             )

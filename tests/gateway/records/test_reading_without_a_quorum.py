@@ -138,3 +138,13 @@ async def test_tampered_local_log_disables_deferred_reads(harness: Harness) -> N
     harness.solo.is_ready = True
     assert (await restarted.reader.open(restarted.requester(), [record]))[0].content == TEXT
     restarted.local_log.close()
+
+
+async def test_a_late_log_entry_is_not_blamed_on_the_quorum(harness: Harness) -> None:
+    (record,) = await harness.register(TEXT)
+    await harness.grant()
+    harness.solo.autocommit = False
+    hospital = harness.hospital("hospital-b", commit_s=0)
+    with pytest.raises(Unavailable) as refused:
+        await hospital.reader.open(hospital.requester(), [record])
+    assert refused.value.code == "network.timeout"

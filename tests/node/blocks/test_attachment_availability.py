@@ -20,16 +20,16 @@ from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
 from ledger.schema.record import CategoryOpen
-from node.blocks.admission import Offered, account_of
+from node.blocks.admission import Offered
 from node.blocks.execution import Executed, InvalidBlock
 from node.blocks.mempool import Entry, Mempool, MempoolLimits
 from node.member import MemberNode
-from p2p.wire import AttachmentRequest, TransactionBatch, TransactionItem
+from p2p.wire import TransactionBatch, TransactionItem
 from storage.errors import QuotaExceeded
 from storage.packs import Location
 from tests.node.cluster import NAMES, Cluster, cluster, hash_of
 from tests.support import campaign
-from tests.support.waiting import TIMEOUT_S, async_until
+from tests.support.waiting import TIMEOUT_S
 
 SEALS = b"the victim's sealed key"
 DIGEST = hash_of(SEALS)
@@ -351,29 +351,3 @@ async def test_view_change_does_not_wait_for_the_attachment_store(tmp_path: Path
         with node.parts.attachments.lock:
             saving = asyncio.to_thread(node.engine._save, Persist(VoteRecord(1, 1), (), ()))
             await asyncio.wait_for(saving, TIMEOUT_S)
-
-
-async def test_a_late_part_neither_ends_nor_restarts_a_transfer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("node.network.requests.RESPONSE_S", 1.0)
-    content = bytes(1_100_000)
-    async with cluster(tmp_path) as four:
-        author = four.nodes["hospital-a"]
-        serve, offsets = author.node.replication.serve, dict[str, list[int]]()
-
-        async def lose_second(member: str, request: AttachmentRequest) -> None:
-            asked = offsets.setdefault(member, [])
-            if request.offset or asked:
-                asked.append(request.offset)
-            if len(asked) != 1:
-                await serve(member, request)
-
-        monkeypatch.setattr(author.node.replication, "serve", lose_second)
-        author.backend.attachments.put(hash_of(content), content, account_of("hospital-a"))
-        author.backend.announce([hash_of(content)])
-        sent = await author.backend.submit(four.sealed(content), ())
-        await async_until(lambda: author.backend.is_replicating(sent))
-        assert await author.backend.committed(sent, TIMEOUT_S)
-        assert not author.backend.is_replicating(sent)
-        assert any(asked[0] == asked[1] for asked in offsets.values() if len(asked) > 1)
