@@ -37,20 +37,18 @@ from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
 from ledger.ids import device_of
 from ledger.schema.consortium import ParametersChange, ParameterValue
-from ledger.schema.custodians import CustodiansName
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
 from ledger.schema.supply_fields import Amount
 from testnet.creation import ADMINISTRATOR
+from testnet.custodians import name_custodians
 from testnet.goods import events, names
 from testnet.links import link_key
 from testnet.patients import PEOPLE
 from testnet.state import Testnet
 
 WHOLESALER: Final = "wholesaler"
-_CUSTODIANS: Final = (WHOLESALER, MANUFACTURER)
-"""The key custodians of both hospitals."""
 PRODUCT: Final = names.gtin(10_200)
 """The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
@@ -196,8 +194,7 @@ async def _enroll(users: Users, member: str) -> None:
         )
     else:
         users.enroll_staff(builder, member)
-        if set(_CUSTODIANS) <= {node.org for node in users.network.nodes}:
-            builder.add(CustodiansName(_CUSTODIANS, "unrestricted"))
+        name_custodians(users.network, builder)
     if member == HOSPITAL:
         users.enroll_app(builder)
     if member == OTHER:

@@ -72,7 +72,9 @@ testnet = click.Group("testnet", [demo])
     help="A node.toml setting, as [NODE:]KEY=VALUE. Repeatable.",
 )
 @click.option("--launcher", help="Prefix for each node's command, such as 'ip netns exec {node}'.")
-@click.option("--no-samples", is_flag=True, help="Start with an empty ledger.")
+@click.option(
+    "--no-samples", is_flag=True, help="Start with an empty ledger and no key custodians."
+)
 @click.option("--detach", is_flag=True, help="Exit once the network is up and leave it running.")
 @json_option
 def up(  # noqa: PLR0913 - one parameter per option

@@ -4,9 +4,8 @@ A share has the name and size of its key, so it is represented and sealed as a `
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from hashlib import sha256
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from chain.errors import InvalidMessage
 from client.crypto.category import (
@@ -24,6 +23,8 @@ from client.errors import NotARecipient, Tampered
 from ledger.ids import organization_owner
 from ledger.schema.custodians import Coverage, Share, covers
 from ledger.schema.identity import OrganizationEntry
+
+WRONG_SHARE: Final = "key.wrong_share"
 
 
 class Custodians(NamedTuple):
@@ -72,14 +73,25 @@ def open_share(
     commitment: bytes,
     sender: str,
 ) -> CategoryKey:
-    """Decrypts a share of the key `name` from the attachment `seals`. Raises `Tampered`, naming the
-    member `sender`, unless `keyring` opens a share that has this `commitment`."""
-    with suppress(InvalidMessage, NotARecipient, Tampered):
+    """Decrypts the share of the key `name` that the member `sender` put in the attachment `seals`.
+    Raises `Tampered` unless `keyring` opens a share that has this `commitment`. Its code is
+    `WRONG_SHARE` only if a key that is missing from `keyring` cannot be the cause."""
+    try:
         share = open_category_key(seals, name, chain_id, keyring)
-        if commitment_of(share) == commitment:
-            return share
-    raise Tampered(
-        "key.wrong_share",
+    except InvalidMessage:
+        raise wrong_share(sender) from None
+    except (NotARecipient, Tampered) as error:
+        cause = f"the wallet may lack the key to which {sender} sealed its key share"
+        fix = f"restore the wallet with all its keys; if none is missing, report this to {sender}"
+        raise Tampered(error.code, cause, fix) from None
+    if commitment_of(share) != commitment:
+        raise wrong_share(sender)
+    return share
+
+
+def wrong_share(sender: str) -> Tampered:
+    return Tampered(
+        WRONG_SHARE,
         f"{sender} sent a wrong key share",
         f"report this to {sender}, and read again when the node of the record's author is running",
     )

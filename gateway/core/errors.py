@@ -64,3 +64,13 @@ class Unavailable(ReadError):
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code, cause)
         self.retry_after_s = retry_after_s
+
+
+class Locked(Unavailable):
+    """The record's key was not granted in time. `member` should have granted it, unless only the
+    patient can. `custodians` are the key custodians that have not granted a correct share."""
+
+    def __init__(self, cause: str, member: str | None, custodians: tuple[str, ...]) -> None:
+        super().__init__("key.not_granted", cause)
+        self.member = member
+        self.custodians = custodians

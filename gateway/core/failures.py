@@ -65,7 +65,9 @@ _STORED: Final = Codec[_StoredFailure](_StoredFailure, name="failure", bytes_max
 class Failures:
     """The actions that block consumers failed to process. Methods wait out database outages."""
 
-    def __init__(self, database: Database, chain: Chain) -> None:
+    def __init__(self, database: Database, chain: Chain, retry_s: float | None = None) -> None:
+        """`retry_s` is the delay before an action's first retry, by default `RETRY_S_MIN`."""
+        self._retry_s = retry_s
         self._storage = EncryptedMap(database, "failures")
         self._chain = chain
         self._is_loaded = False
@@ -94,7 +96,8 @@ class Failures:
                 self._chain, lambda: self._storage.put(_POSITION.encode(place), raw)
             )
         attempts = 1 if known is None else known.attempts + 1
-        pause_s = next(islice(backoff(RETRY_S_MIN, RETRY_S_MAX), attempts - 1, None))
+        pauses = backoff(self._retry_s or RETRY_S_MIN, RETRY_S_MAX)
+        pause_s = next(islice(pauses, attempts - 1, None))
         due_s = asyncio.get_running_loop().time() + pause_s
         self._waiting.put(sender, place, _PendingRetry(error, attempts, due_s))
         self._counts[place.consumer] = self._counts.get(place.consumer, 0) + 1

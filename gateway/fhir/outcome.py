@@ -11,6 +11,7 @@ from typing import Final, Literal, cast
 
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from client.fhir_json import Value
+from gateway.fhir.names import EXTENSION, MEMBER
 from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS, explanation_of
 
@@ -100,6 +101,8 @@ class Issue:
     expression: tuple[str, ...] = ()
     fix: str = ""
     severity: Severity = "error"
+    members: tuple[tuple[str, str], ...] = ()
+    """The members that the issue is about, each as an extension's name and the member's ID."""
 
     def document(self) -> dict[str, Value]:
         coding: dict[str, Value] = {"system": CODES_URI, "code": self.reason}
@@ -108,6 +111,11 @@ class Issue:
             "code": self.code,
             "details": {"coding": [coding], "text": self.text},
         }
+        if self.members:
+            issue["extension"] = [
+                {"url": EXTENSION + name, "valueIdentifier": {"system": MEMBER, "value": member}}
+                for name, member in self.members
+            ]
         if self.fix:
             issue["diagnostics"] = self.fix
         if self.expression:

@@ -8,12 +8,14 @@ import asyncio
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.shares import WRONG_SHARE
 from client.errors import Tampered
 from gateway.core.chain import Chain
-from gateway.core.errors import ReadError, Unavailable, Unreadable
+from gateway.core.errors import Locked, ReadError, Unavailable, Unreadable
 from gateway.keys.keyring import Keyring
 from ledger import queries
 from ledger.authority import is_organization_suspended
@@ -73,7 +75,7 @@ class AwaitedKeys:
             await self._wait_for_grants(awaited, found, height)
         for name in awaited:
             if name not in found:
-                found[name] = await self._not_granted(name)
+                found[name] = await self._chain.in_thread(partial(self._not_granted, name))
         return found
 
     async def _find(self, name: CategoryName) -> CategoryKey | ReadError | None:
@@ -83,7 +85,7 @@ class AwaitedKeys:
         try:
             return self._keyring.search(name)
         except Tampered as error:
-            return Unreadable(error.code)
+            return Unreadable(error.code) if self._chain.has_organization_key() else _lost_key()
 
     async def _wait_for_grants(
         self, awaited: Sequence[CategoryName], found: Found, after: int
@@ -110,14 +112,16 @@ class AwaitedKeys:
                     return following
         return height
 
-    async def _not_granted(self, name: CategoryName) -> Unavailable:
-        def explain() -> str:
-            return "; ".join((self._explain_wait(name), *self._explain_shares(name)))
+    def _not_granted(self, name: CategoryName) -> Unavailable:
+        if not self._chain.has_organization_key():
+            return _lost_key()
+        member, waiting = self._explain_wait(name)
+        shares = list(self._explain_shares(name))
+        cause = "; ".join((waiting, *(text for _, text in shares)))
+        return Locked(cause, member, tuple(custodian for custodian, _ in shares if custodian))
 
-        return Unavailable("key.not_granted", await self._chain.in_thread(explain))
-
-    def _explain_shares(self, name: CategoryName) -> Iterator[str]:
-        """Yields what is wrong with each custodian whose share of the key `name` is lacking."""
+    def _explain_shares(self, name: CategoryName) -> Iterator[tuple[str | None, str]]:
+        """Yields the custodian at fault, if any, and the cause for each share that is lacking."""
         state, reader = decoded(self._chain.state), self._chain.owner
         if (split := KEY_SPLIT.get(state, *name.parts)) is None:
             return
@@ -126,22 +130,34 @@ class AwaitedKeys:
             try:
                 self._keyring.share(name, each.sealed, each.commitment, each.custodian)
             except Tampered as error:
-                yield f"its key custodian {error.cause}"
+                if error.code == WRONG_SHARE:
+                    yield each.custodian, f"its key custodian {error.cause}"
+                else:
+                    yield None, error.cause
         for member in sorted(set(split.custodians) - {each.custodian for each in granted}):
             if is_organization_suspended(state, member):
-                yield f"its key custodian {member} is suspended or has left"
+                yield member, f"its key custodian {member} is suspended or has left"
             else:
-                yield f"its key custodian {member} is unreachable or has not granted its share"
+                yield (
+                    member,
+                    f"its key custodian {member} is unreachable or has not granted its share",
+                )
 
-    def _explain_wait(self, name: CategoryName) -> str:
+    def _explain_wait(self, name: CategoryName) -> tuple[str | None, str]:
+        """Returns the member that should grant the key `name`, if any, and a description."""
         state = decoded(self._chain.state)
         author = queries.organization_of_owner(state, name.author)
         if author is None:
-            return "waiting for the patient to grant the key"
+            return None, "waiting for the patient to grant the key"
         member = acting_for(state, author)
         if member is None:
-            return (
+            return None, (
                 f"the author, {author}, left the consortium without a successor; only the patient "
                 "can grant the key, by attaching it to a consent as a standing key"
             )
-        return f"waiting for {member}'s node to grant the key"
+        return member, f"waiting for {member}'s node to grant the key"
+
+
+def _lost_key() -> Unavailable:
+    cause = "this gateway lacks its own organization key; restore the newest service wallet"
+    return Unavailable("key.not_found", cause)

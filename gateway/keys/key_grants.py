@@ -17,6 +17,7 @@ from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.errors import Tampered
 from gateway.core.chain import Chain
+from gateway.core.errors import Unavailable
 from gateway.core.failures import Failures
 from gateway.core.follower import CHECKPOINT_BLOCKS, BlockConsumer, FollowedBlock, Follower
 from gateway.database import Database, cursors
@@ -37,6 +38,8 @@ ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
 INSPECTED_ACCESSES_MAX: Final = 4
 """The number of accesses in a block up to which reading their entries needs no worker thread."""
+RETRY_S: Final = 0.25
+"""How soon an in-memory follower first retries a failed action. A reader may be waiting."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
 """If key granting lags this many blocks behind the tip, a temporary follower, which needs no
@@ -83,14 +86,18 @@ class KeyGranter:
         await self._serve(accesses)
 
     async def _serve(self, accesses: Sequence[bytes]) -> None:
+        """Grants every key that is at hand, and then raises `Unavailable` if another one is not
+        downloaded yet. The follower retries that access, and unlike after `Busy`, serves later
+        ones meanwhile."""
+        late: list[Unavailable] = []
         for _ in range(ATTEMPTS_MAX):
-            due = await self._pending(accesses)
-            if not due:
-                return
-            if await self._grant_all(due):
-                return
-        for one in await self._pending(accesses):
-            await self._grant([one])
+            if await self._grant_all(await self._pending(accesses), late):
+                break
+        else:
+            for one in await self._pending(accesses):
+                await self._grant([one], late)
+        if late:
+            raise late[0]
 
     def _warn_of_surges(self, emergencies: Sequence[bytes]) -> None:
         """Logs a warning about any other organization that has used emergency access to patient
@@ -155,16 +162,20 @@ class KeyGranter:
             if it.author in inherited or (is_foreign and it.author == owner)
         ]
 
-    async def _grant_all(self, due: Sequence[PendingGrant]) -> bool:
+    async def _grant_all(self, due: Sequence[PendingGrant], late: list[Unavailable]) -> bool:
         """Commits the key grants in batches. Returns False if the ledger rejected any batch."""
         done = True
         for start in range(0, len(due), TRANSACTION_GRANTS_MAX):
-            done &= await self._grant(due[start : start + TRANSACTION_GRANTS_MAX])
+            done &= await self._grant(due[start : start + TRANSACTION_GRANTS_MAX], late)
         return done
 
-    async def _grant(self, due: Sequence[PendingGrant]) -> bool:
+    async def _grant(self, due: Sequence[PendingGrant], late: list[Unavailable]) -> bool:
+        """Commits one batch, and adds an error to `late` for each key that is not downloaded."""
         keys = await asyncio.gather(*(self._key(each.name, each.predecessor) for each in due))
-        available = [(each, key) for each, key in zip(due, keys, strict=True) if key is not None]
+        late.extend(each for each in keys if isinstance(each, Unavailable))
+        available = [
+            (each, key) for each, key in zip(due, keys, strict=True) if isinstance(key, CategoryKey)
+        ]
         if not available:
             return True
         builder = self._chain.builder()
@@ -186,10 +197,12 @@ class KeyGranter:
     def _add(self, builder: TransactionBuilder, due: PendingGrant, key: CategoryKey) -> None:
         builder.grant_key(due.access, key, due.reader, due.predecessor)
 
-    async def _key(self, name: CategoryName, predecessor: str | None, /) -> CategoryKey | None:
+    async def _key(
+        self, name: CategoryName, predecessor: str | None, /
+    ) -> CategoryKey | Unavailable | None:
         try:
             if predecessor is None:
-                key = await self._keyring.find(name)
+                key = await self._chain.in_thread(lambda: self._own_key(name))
             else:
                 key = await self._inheritance.find(name, predecessor)
         except Tampered as error:
@@ -201,6 +214,16 @@ class KeyGranter:
         if key is None:
             _LOG.error("cannot grant a category key because this gateway does not have it")
         return key
+
+    def _own_key(self, name: CategoryName) -> CategoryKey | Unavailable | None:
+        if key := self._keyring.search(name):
+            return key
+        # The attachment may have arrived since the search.
+        return self._keyring.search(name) if self._keyring.is_fetched(name) else not_downloaded()
+
+
+def not_downloaded() -> Unavailable:
+    return Unavailable("attachment.missing", "this node has not downloaded a sealed key yet")
 
 
 def may_have_access(
@@ -274,4 +297,4 @@ async def follow_in_memory(chain: Chain, consumers: Sequence[BlockConsumer], sta
         heights = cursors.Cursors(scratch)
         for each in consumers:
             await chain.in_thread(partial(heights.advance, each.name, start))
-        await Follower(chain, heights, consumers, Failures(scratch, chain)).run()
+        await Follower(chain, heights, consumers, Failures(scratch, chain, RETRY_S)).run()

@@ -11,13 +11,16 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
-from client.crypto.shares import combine, open_share
+from client.crypto.shares import combine, open_share, wrong_share
 from client.errors import NotARecipient, Tampered
 from gateway.core.chain import Chain
 from gateway.database import DatabaseProblem
 from gateway.keys.vault import Vault
 from ledger.access import patient_queries
+from ledger.authority import organization_of
+from ledger.identity.rekeying import count_keys
 from ledger.records.scopes import is_erased, scope_of
+from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.record import KEY_GRANT, SHARES, GrantedShare
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
@@ -140,13 +143,24 @@ class Keyring:
         self, name: CategoryName, digest: bytes, commitment: bytes, sender: str
     ) -> CategoryKey | None:
         """Returns the share of the key `name` that the member `sender` sealed to this organization,
-        or None if its attachment is not here. Raises `Tampered` if it is wrong. Blocking."""
+        or None if its attachment is not here. Raises `Tampered` as `open_share` does. Blocking."""
         try:
             seals = self._chain.sealed_key(digest)
         except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
             return None
         chain_id, keyring = self._chain.network.chain_id, self._chain.wallet.keyring()
-        return open_share(seals, name, chain_id, keyring, commitment, sender)
+        try:
+            return open_share(seals, name, chain_id, keyring, commitment, sender)
+        except Tampered:
+            if self._has_every_organization_key():
+                raise wrong_share(sender) from None
+            raise
+
+    def _has_every_organization_key(self) -> bool:
+        state, member = decoded(self._chain.state), self._chain.member
+        hashes = {each.public.hash for each in self._chain.wallet.organization_keys}
+        held = sum(ORGANIZATION_KEY.get(state, member, each) is not None for each in hashes)
+        return held == count_keys(state, organization_of(state, member))
 
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:

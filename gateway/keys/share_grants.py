@@ -9,6 +9,7 @@ from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from gateway.core.chain import Chain
+from gateway.core.errors import Unavailable
 from gateway.core.follower import CHECKPOINT_BLOCKS, FollowedBlock
 from gateway.keys.key_grants import (
     KeyGranter,
@@ -16,6 +17,7 @@ from gateway.keys.key_grants import (
     follow_in_memory,
     logged_accesses,
     may_have_access,
+    not_downloaded,
 )
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import reader_of
@@ -81,10 +83,10 @@ class ShareGranter(KeyGranter):
                 if all(each.custodian != member for each in granted):
                     yield due
 
-    async def _key(self, name: CategoryName, _: str | None, /) -> CategoryKey | None:
+    async def _key(self, name: CategoryName, _: str | None, /) -> CategoryKey | Unavailable | None:
         return await self._chain.in_thread(lambda: self._share(name))
 
-    def _share(self, name: CategoryName) -> CategoryKey | None:
+    def _share(self, name: CategoryName) -> CategoryKey | Unavailable | None:
         state = decoded(self._chain.state)
         split = KEY_SPLIT.get(state, *name.parts)
         if split is None or (share := split.share_of(self._chain.member)) is None:
@@ -92,11 +94,13 @@ class ShareGranter(KeyGranter):
         author = queries.organization_of_owner(state, name.author)
         assert author is not None, "only a member's keys can be split"
         try:
-            return self._keyring.share(name, split.sealed, share.commitment, author)
+            opened = self._keyring.share(name, split.sealed, share.commitment, author)
         except Tampered as error:
             _LOG.error("cannot act as a key custodian: %s", error.cause)
-            self._wrong[author] = name, split.sealed
+            if self._chain.has_organization_key():  # Otherwise, `status` reports the lost key.
+                self._wrong[author] = name, split.sealed
             return None
+        return opened or not_downloaded()
 
     def _add(self, builder: TransactionBuilder, due: PendingGrant, key: CategoryKey) -> None:
         builder.grant_share(due.access, key, due.reader)

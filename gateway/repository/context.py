@@ -108,9 +108,7 @@ class OmittedRecords:
         causes = Counter(to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
-            yield Issue(
-                "incomplete", "search.incomplete", text, ("http.request",), cause.fix, "warning"
-            )
+            yield replace(_incomplete(text, cause.fix, "http.request"), members=cause.members)
 
 
 @dataclass(frozen=True, slots=True)

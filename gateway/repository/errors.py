@@ -10,6 +10,7 @@ from typing import Final
 from chain.errors import InvalidMessage, Kind, Rejected
 from gateway.core.errors import (
     Denied,
+    Locked,
     ReadError,
     Unknown,
 )
@@ -50,6 +51,10 @@ def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch p
             return denied(error.decision)
         case Unknown():
             return unknown()
+        case Locked():
+            members = [("awaited-member", error.member)] if error.member else []
+            members += [("awaited-custodian", each) for each in error.custodians]
+            return _of_problem(problems.of(error), "request", *members)
         case ReadError() if error.kind is not Kind.UNAVAILABLE:
             return _of_problem(problems.of(error), "id")
         case _:
@@ -86,14 +91,14 @@ def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
     return FhirProblem(error.status, *error.issues, *considered, headers=error.headers)
 
 
-def _of_problem(found: Problem, field: str) -> FhirProblem:
+def _of_problem(found: Problem, field: str, *members: tuple[str, str]) -> FhirProblem:
     """Converts a generic API error to a `FhirProblem`, located at `field` unless it names one."""
     reason = found.code
     code = "expired" if reason == "auth.token" else issue_type(found.kind)
     fix = found.fix
     if incident := found.extra.get("incident"):
         fix = f"incident {incident}: {fix}"
-    issue = Issue(code, reason, found.cause, (_place(found.field or field),), fix)
+    issue = Issue(code, reason, found.cause, (_place(found.field or field),), fix, members=members)
     return FhirProblem(found.status, issue, headers=found.headers)
 
 

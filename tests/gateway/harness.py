@@ -41,6 +41,7 @@ from node.operator.database_url import DatabaseUrl
 from node.operator.keys import SERVICE_WALLET
 from testnet.goods.names import PREFIXES
 from tests.client.harness import FAST
+from tests.ledger.harness import member as ledger_member
 from tests.node.api.solo import Clock, Solo
 from tests.support.databases import KEY, create_tables, url_of
 from tests.support.randomness import random_bytes
@@ -95,6 +96,22 @@ class Hospitals:
             )
             for kind in kinds
         }
+
+
+class FourNodes(Hospitals):
+    """Four members with nodes, so that each can name key custodians."""
+
+    names = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
+    prefixes = {}  # noqa: RUF012
+
+    def __init__(self, parameters: Parameters | None = None) -> None:
+        super().__init__(parameters)
+        members = tuple(
+            replace(it, node=it.node or ledger_member(it.id, it.role).node)
+            for it in self.genesis.members
+        )
+        self.genesis = replace(self.genesis, members=members)
+        self.network = Network(self.genesis.chain_id, self.genesis.hash)
 
 
 @dataclass

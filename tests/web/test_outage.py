@@ -1,10 +1,18 @@
 """Uses the default test network while the node of a record's author is down."""
 
+import asyncio
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
+from client import endpoints
+from client.reading import category_name
+from gateway.fhir.outcome import Issue, outcome
+from ledger.schema.custodians import KEY_SPLIT, covers
+from tests.support.waiting import async_until
 from tests.web.harness import Consortium, Devices
 from tests.web.patients import press, shows
 from tests.web.staff import open_emergency
@@ -20,6 +28,27 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
     network.down()
 
 
+def wait_for_shares(consortium: Consortium, *patients: str) -> None:
+    """Waits until the keys of all covered records are split, which can happen in the background."""
+
+    async def wait(patient: bytes) -> None:
+        async with consortium.api("hospital-a") as api:
+            names = {
+                category_name(each.id, each.entry, each.entry.content)
+                async for each in api.items(endpoints.RECORDS, patient)
+                if each.entry.content is not None
+            }
+            assert names
+            for name in names:
+                if name.author != patient and covers("unrestricted", patient, name.category):
+                    split = partial(api.value, KEY_SPLIT.key(*name.parts), KEY_SPLIT)
+                    await async_until(split, "a key's shares")
+
+    with ThreadPoolExecutor(1) as thread:  # Playwright has this thread's event loop.
+        for each in patients:
+            thread.submit(asyncio.run, wait(bytes.fromhex(each))).result()
+
+
 def test_records_open_while_their_author_is_down(devices: Devices, consortium: Consortium) -> None:
     # Hospital B has no key of a new patient, whereas it has read the sample patient.
     patient = consortium.new_patient()
@@ -30,6 +59,7 @@ def test_records_open_while_their_author_is_down(devices: Devices, consortium: C
     record = consortium.do("hospital-a", "record", "list", "--patient", demo["patient"])["records"][
         0
     ]["id"]
+    wait_for_shares(consortium, patient, demo["patient"])
     consortium.kill_and_wait("hospital-a")
 
     doctor = devices.open(None, node="hospital-b")
@@ -60,3 +90,10 @@ def test_names_the_member_that_an_uncovered_record_needs(
     doctor.get_by_label("Reason").fill("Unconscious")
     press(doctor, "Open emergency access")
     doctor.get_by_text("The server of Hospital A").wait_for()
+
+    # Four validators have no quorum without both an author and a custodian, so this is simulated.
+    members = (("awaited-custodian", "wholesaler"),)
+    issue = Issue("transient", "key.not_granted", "any wording", members=members)
+    doctor.route("**/*everything*", lambda it: it.fulfill(status=503, json=outcome([issue])))
+    doctor.reload()
+    doctor.get_by_text("Wholesaler, which helps unlock").wait_for()

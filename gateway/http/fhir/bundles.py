@@ -33,6 +33,16 @@ from gateway.repository.resources import FoundVersion
 from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
 
+_LEDGER_LIMITS: Final = (
+    "transaction.too_heavy",
+    "transaction.too_large",
+    "transaction.too_many_actions",
+    "transaction.too_many_attachments",
+)
+_SPLIT_FIX: Final = (
+    "send fewer entries in each bundle, and above all fewer new patients, whose keys and shares "
+    "for key custodians also count"
+)
 BATCH_CONCURRENCY: Final = 8
 """The number of batch entries processed concurrently."""
 _LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
@@ -100,8 +110,10 @@ async def _write(context: RequestContext, entries: Sequence[Entry]) -> list[Step
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
-    """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
-    issues = (replace(each, expression=("Bundle",)) for each in error.issues)
+    """Returns a copy of `error` in which every issue has `Bundle` as its error location. If
+    the bundle exceeds a limit of the ledger, the copy also says what takes the room."""
+    fix = _SPLIT_FIX if error.code in _LEDGER_LIMITS else ""
+    issues = (replace(each, expression=("Bundle",), fix=fix or each.fix) for each in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
 

@@ -24,6 +24,7 @@ from gateway.plugin import extension_of
 from gateway.signin.oidc.provider import OidcSettings
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
+from ledger.schema.custodians import Coverage, CustodiansName
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.server.app import make_app
 from node.api.server.listener import Runner
@@ -213,6 +214,11 @@ class Harness:
         for action in actions:
             builder.add(action)
         await self.finish(builder)
+
+    async def name_custodians(self, coverage: Coverage = "unrestricted") -> None:
+        """Names hospital A's key custodians in a consortium of `FourNodes`."""
+        naming = CustodiansName(("manufacturer", "wholesaler"), coverage)
+        await self.submit(self.a.staff["administrator"], naming)
 
     async def settled(self) -> None:
         """Waits until the consumers of both hospitals have processed the tip."""

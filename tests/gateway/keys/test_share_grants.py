@@ -4,17 +4,21 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import combinations
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from client.builder import Network
 from client.crypto.category import CategoryKey
+from client.crypto.sealing import new_private_key
 from client.crypto.shares import combine
+from gateway.core import failures
 from gateway.core.errors import Unavailable
 from gateway.keys import share_grants, splitting
 from gateway.records.writing import Destination
-from ledger.access.patient_queries import is_erased
+from gateway.repository.context import OmittedRecords
+from gateway.repository.errors import to_problem
+from ledger.access.patient_queries import epoch, is_erased
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.consortium import (
     OrganizationRemove,
@@ -36,26 +40,13 @@ from ledger.schema.identity import OrganizationRekey
 from ledger.schema.record import KeyGrant
 from ledger.state import decoded
 from tests.gateway.following import epochs, log
-from tests.gateway.harness import HOUR_MS, Harness, Hospitals
-from tests.ledger.harness import member
+from tests.gateway.harness import HOUR_MS, FourNodes, Harness, Hospitals
+from tests.gateway.http.harness import hide
 from tests.support.encryption import hybrid_key
 from tests.support.waiting import async_until
 
 A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
 TEXT = b'{"resourceType":"Condition"}'
-
-
-class FourNodes(Hospitals):
-    names = (A, B, M, W)
-    prefixes = {}  # noqa: RUF012
-
-    def __init__(self) -> None:
-        super().__init__()
-        members = tuple(
-            replace(it, node=it.node or member(it.id, it.role).node) for it in self.genesis.members
-        )
-        self.genesis = replace(self.genesis, members=members)
-        self.network = Network(self.genesis.chain_id, self.genesis.hash)
 
 
 @pytest.fixture(scope="module")
@@ -95,6 +86,17 @@ async def write(harness: Harness, category: bytes | None = None) -> bytes:
 
 def split_of(harness: Harness, record: bytes) -> Split | None:
     return KEY_SPLIT.get(decoded(harness.solo.store.state), *harness.name(record).parts)
+
+
+def awaited(error: Unavailable) -> list[tuple[str, str]]:
+    """Returns the roles and members that both a FHIR error and a search's warning name."""
+    omitted = OmittedRecords()
+    omitted.keep_opened([(b"record", error)])
+    issues: list[Any] = [it.document() for it in (*to_problem(error).issues, *omitted.warnings())]
+    named, warned = (each.get("extension", []) for each in issues)
+    assert named == warned
+    prefix = "urn:medlock:extension:awaited-"
+    return [(it["url"].removeprefix(prefix), it["valueIdentifier"]["value"]) for it in named]
 
 
 @pytest.mark.parametrize("custodians", [(M, W), (W, B)])
@@ -137,8 +139,9 @@ async def test_reader_names_an_absent_or_lying_custodian(harness: Harness) -> No
     hasty = harness.hospital(B, grant_timeout_s=0.01).reader
     with pytest.raises(
         Unavailable, match=f"{A}'s node to grant the key; its key custodian {W} is unreachable"
-    ):
+    ) as absent:
         await hasty.open(harness.b.requester(), [record])
+    assert awaited(absent.value) == [("member", A), ("custodian", W)]
     builder, key, split = (
         harness.hospital(W).chain.builder(),
         harness.name(record),
@@ -234,3 +237,59 @@ async def test_custodian_names_an_author_whose_share_is_wrong(harness: Harness) 
     async with running(harness, B):
         await async_until(lambda: any(A in each.cause for each in harness.b.gateway.warnings()))
     assert epochs(harness) == []
+
+
+@pytest.mark.parametrize("granter", [A, M])
+async def test_late_attachment_delays_only_its_own_key(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, granter: str
+) -> None:
+    (late,) = await harness.register(TEXT, keep=False)
+    await name(harness, M, W)
+    builder, custodians = harness.a.chain.builder(), splitting.usable_custodians(harness.a.chain)
+    builder.split_key(harness.general, custodians)
+    assert (await harness.finish(builder)).ok
+    beside, after = await write(harness), await write(harness, b"c" * 16)
+    consent = await harness.grant()
+    await log(harness, harness.b, consent, records=sorted([late, beside]))
+    await log(harness, harness.b, consent, records=[after])
+    digest = split_of(harness, late).sealed
+    if granter == A:
+        digest = epoch(harness.solo.store.state, *harness.name(late).parts).seals
+        monkeypatch.setattr(failures, "RETRY_S_MIN", 0.05)
+    async with running(harness, granter):
+        with monkeypatch.context() as patch:
+            hide(harness, patch, digest)
+            await async_until(lambda: len(epochs(harness)) == 2)
+        await async_until(lambda: len(epochs(harness)) == 3)
+
+
+@pytest.mark.parametrize(
+    ("granters", "is_replaced", "cause"),
+    [
+        ((M, W), False, "lacks its own"),
+        ((A,), False, "lacks its own"),
+        ((M, W), True, "may lack the key"),
+    ],
+)
+async def test_reader_that_lost_its_key_blames_no_custodian(
+    harness: Harness, granters: tuple[str, ...], is_replaced: bool, cause: str
+) -> None:
+    await harness.register()
+    await name(harness, M, W)
+    record = await write(harness)
+    await log(harness, harness.b, await harness.grant(), records=[record])
+    for each in granters:
+        before = harness.height()
+        async with running(harness, each):
+            await async_until(lambda before=before: harness.height() > before and epochs(harness))
+    reader, other = (
+        harness.hospital(B, grant_timeout_s=0.01),
+        new_private_key(harness.hospitals.random),
+    )
+    reader.chain.wallet = replace(reader.chain.wallet, organization_keys=(other,))
+    if is_replaced:
+        administrator = harness.hospitals.staff[B]["administrator"]
+        assert (await harness.submit(administrator, OrganizationRekey(other.public, 0))).ok
+    with pytest.raises(Unavailable, match=cause) as caught:
+        await reader.reader.open(reader.requester(), [record])
+    assert "custodian" not in dict(awaited(caught.value))

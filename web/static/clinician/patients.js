@@ -12,7 +12,7 @@ import { all } from "../record/values.js";
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
 /**
- * @typedef {{resources: any[], total: number, isIncomplete: boolean, isPartial: boolean, awaited: string[]}} Found
+ * @typedef {{resources: any[], total: number, isIncomplete: boolean, isPartial: boolean, outcomes: any[]}} Found
  *   `total` is the number of resources on all pages, or 0 after the last page.
  */
 
@@ -40,14 +40,15 @@ export const BackToRecord = ({ patient }) =>
   </p>`;
 
 /**
- * Returns the members whose key grants an OperationOutcome reports as missing, in the words of
- * `gateway/keys/awaited_keys.py`.
- * @param {any} outcome @returns {string[]}
+ * Returns the members whose key grants or key shares the OperationOutcomes report as missing.
+ * @param {any[]} outcomes @param {"member" | "custodian"} role @returns {string[]}
  */
-export const awaitedMembers = (outcome) =>
-  all(outcome, "issue.details.text").flatMap(
-    (text) => text.match(/waiting for (\S+)'s node/)?.[1] ?? [],
-  );
+export function awaitedMembers(outcomes, role) {
+  const named = outcomes
+    .flatMap((each) => all(each, "issue.extension"))
+    .filter(({ url }) => url === `urn:medlock:extension:awaited-${role}`);
+  return [...new Set(named.map((each) => each.valueIdentifier.value))];
+}
 
 /** @param {{entry?: any[]}} bundle */
 const resourcesOf = ({ entry = [] }) =>
@@ -62,7 +63,7 @@ const resourcesOf = ({ entry = [] }) =>
 export async function everything(session, patient, purpose = "TREAT", show = () => true) {
   const headers = { "Purpose-Of-Use": purpose };
   const byId = new Map();
-  const awaited = [];
+  const outcomes = [];
   let [query, isIncomplete, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
   for (let firstTotal; ;) {
     const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything${query}`, {
@@ -72,10 +73,10 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
     const next = bundle.link.find((/** @type {any} */ each) => each.relation === "next");
     const total = Number(bundle.total);
     firstTotal ??= total;
-    const outcomes = all(bundle, "entry").filter(({ search }) => search.mode === "outcome");
-    awaited.push(...outcomes.flatMap(({ resource }) => awaitedMembers(resource)));
+    const reported = all(bundle, "entry").filter(({ search }) => search.mode === "outcome");
+    outcomes.push(...reported.map(({ resource }) => resource));
     // The page has its own wording for the warning that every emergency result carries.
-    const warnings = outcomes.flatMap((each) => all(each, "resource.issue.details.coding.code"));
+    const warnings = reported.flatMap((each) => all(each, "resource.issue.details.coding.code"));
     // An entry that is written between two pages may belong on a page that was already read.
     isIncomplete ||=
       warnings.some((code) => code !== "search.emergency") ||
@@ -88,7 +89,7 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
       total: next ? Math.max(total, byId.size + 1) : 0,
       isIncomplete,
       isPartial,
-      awaited,
+      outcomes,
     };
     if (!next || !show(found)) return found;
     query = new URL(next.url, location.href).search;

@@ -41,7 +41,7 @@ function Read({ session, patient, query }) {
       >${t(`clinician.${page}.nav`)}</a
     >`;
   const outcome = whole.error instanceof Problem ? whole.error.document : {};
-  const awaited = new Set([...(load.data?.awaited ?? []), ...awaitedMembers(outcome)]);
+  const outcomes = [...(load.data?.outcomes ?? []), outcome];
   const ask = html`<${Ask} session=${session} patient=${patient} />`;
 
   // The emergency link is outside the page content, so that it remains if reading fails.
@@ -57,7 +57,8 @@ function Read({ session, patient, query }) {
         </p>`
       }
     <//>
-    ${[...awaited].map((id) => html`<p class="notice bad">${t("clinician.read.awaited", { member: session.nameOf(id) })}</p>`)}
+    ${awaitedMembers(outcomes, "member").map((id) => html`<p class="notice bad">${t("clinician.read.awaited", { member: session.nameOf(id) })}</p>`)}
+    ${awaitedMembers(outcomes, "custodian").map((id) => html`<p class="notice warning">${t("clinician.read.awaited_custodian", { member: session.nameOf(id) })}</p>`)}
     <div class="actions">
       ${link("emergency", resources ? "secondary" : "danger")}
       ${resources && !isEmergency && [link("plan"), link("repair"), query.home && link("join")]}

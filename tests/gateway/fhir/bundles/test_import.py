@@ -20,6 +20,7 @@ from typing import Any
 import apsw
 import pytest
 
+from chain.genesis import Parameters
 from cli.importing import files, sending
 from cli.importing.spool import Spool
 from cli.output import SHOW_PROGRESS_AFTER_S
@@ -27,11 +28,12 @@ from client.transport import Request, Response, Transport
 from gateway.core import index_status
 from gateway.database.errors import DatabaseProblem
 from ledger.queries import record
+from ledger.schema.custodians import KEY_SPLIT
 from ledger.schema.record import RECORD
 from node.backend import Busy
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Outcome, Terminal
-from tests.gateway.harness import Hospitals
+from tests.gateway.harness import FourNodes, Hospitals
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.exports import allow, exported
 from tests.gateway.http.harness import Harness, observation, patient, served, synthea, transaction
@@ -655,3 +657,12 @@ def without_ids(exported: list[Any]) -> list[str]:
         names.sub(target, json.dumps(it | {"id": "", "meta": it["meta"].get("security")}))
         for it in exported
     )
+
+
+@pytest.mark.parametrize("hospitals", [FourNodes(Parameters(attachments_max=40))])
+async def test_divides_a_transaction_that_key_shares_make_too_large(importer: Importer) -> None:
+    await importer.harness.name_custodians()
+    # Each patient takes two attachments, and a third for the shares.
+    importer.write("Patient.ndjson", (patient("Many", str(it), id=f"p{it}") for it in range(16)))
+    assert (await importer.counts())["created"] == 16
+    assert len(list(KEY_SPLIT.scan(importer.harness.solo.store.state))) == 16

@@ -11,10 +11,17 @@ import pytest
 
 from gateway.fhir.names import CATEGORY
 from gateway.records import writing
-from tests.gateway.harness import Hospitals
+from ledger.schema.custodians import Coverage
+from node.operator.founding import NEW_NETWORK
+from storage.attachments import PENDING_BYTES_MAX_DEFAULT
+from tests.gateway.harness import FourNodes, Hospitals
+from tests.gateway.hl7v2.feeds import adt, open_ward, pid
 from tests.gateway.http.harness import Harness, observation, patient, served, transaction
+from tests.node.api import solo
 
 NO_WALLETS = {"Prefer": "no-demo-wallet"}
+CLINICAL = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+ACTIVE = {"coding": [{"system": CLINICAL, "code": "active"}]}
 COUNTED = (
     "gateway.fhir.",
     "gateway.http.fhir.",
@@ -82,3 +89,51 @@ async def test_opens_categories_and_announces_attachments_in_batches(
     reply = await harness.a.post("", bundle, who="service")
     assert reply.status == 200, reply.body
     assert (submit.call_count, announce.call_count) == (3, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("coverage", "has_allergy", "count", "fits"),
+    [
+        ("unrestricted", False, 500, True),
+        ("summaries", False, 1_000, True),
+        ("unrestricted", True, 275, True),
+        ("summaries", True, 375, True),
+        ("unrestricted", True, 310, False),
+    ],
+)
+async def test_documented_numbers_of_new_patients_with_custodians(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    coverage: Coverage,
+    has_allergy: bool,
+    count: int,
+    fits: bool,
+) -> None:
+    monkeypatch.setattr(solo, "QUOTA_BYTES", PENDING_BYTES_MAX_DEFAULT)  # As on a real node.
+    patients = [patient("Many", str(each)) for each in range(count)]
+    allergies = [
+        {
+            "resourceType": "AllergyIntolerance",
+            "clinicalStatus": ACTIVE,
+            "patient": {"reference": each["fullUrl"]},
+        }
+        for each in transaction(*patients)["entry"]
+        if has_allergy
+    ]
+    async with served(FourNodes(NEW_NETWORK), tmp_path) as harness:
+        await harness.name_custodians(coverage)
+        reply = await harness.a.post("", transaction(*patients, *allergies), who="service")
+        assert reply.status == (200 if fits else 413), reply.issue["details"]["text"]
+        if not fits:
+            assert "parameter transaction_" in reply.issue["details"]["text"]
+            assert "fewer new patients" in reply.issue["diagnostics"]
+            assert not (await harness.a.get("/Patient", who="service")).resources
+
+
+@pytest.mark.slow
+async def test_largest_hl7_message_fits_with_custodians(tmp_path: Path) -> None:
+    async with open_ward(FourNodes(NEW_NETWORK), tmp_path) as ward:
+        await ward.harness.name_custodians()
+        allergies = (f"AL1|{each}|DA|D{each}^Drug" for each in range(998))
+        await ward.accept(adt("A01", 1, pid(), "V1", *allergies))
