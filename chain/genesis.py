@@ -125,7 +125,7 @@ FIXED_PARAMETERS: Final = {
     "research_opt_out": "members may use their own records for research unless a patient objects",
     "duty_to_treat": "a denied hospital or clinic may still read its own records for treatment",
     "emergency_beyond_summary": "emergency access may cover more than the emergency summary",
-    "second_person_waived": "a gateway may create a new patient's keys alone (test networks only)",
+    "second_person_waived": "demo wallets and key custodians need no approval (test networks only)",
 }
 """What the value 1 means for each switch. Patients rely on these, so no vote can change them."""
 TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000, "second_person_waived": 1}

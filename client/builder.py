@@ -635,7 +635,8 @@ class TransactionBuilder:
         return seeded(hmac.digest(self.seed, msgpack.encode(inputs), "sha256"))
 
     def _first_key(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        return new_category_key(name, self._random_for(b"key", name, recipients))
+        # Former custodians may have seen their shares in an attempt that never committed.
+        return new_category_key(name, self._random_for(b"key", name, recipients, self.custodians))
 
     def _encrypt(
         self, content: bytes, content_id: ContentId, key: CategoryKey, label: bytes

@@ -146,7 +146,7 @@ async def _has_ended(api: Client, name: CategoryName) -> bool:
     rekeyings = await api.value(REKEYINGS.key(), REKEYINGS)
     if rekeyings is not None:
         at_ms = max(time.time_ns() // 1_000_000, await api.time_ms())
-        fresh_after_ms = max(fresh_after_ms, rekeyings.fresh_after_ms(at_ms))
+        fresh_after_ms = max(fresh_after_ms, rekeyings.fresh_after_ms(name.author, at_ms))
     if fresh_after_ms == 0:
         return False
     opened = await api.value(EPOCH.key(name.owner, name.category, name.author, name.epoch), EPOCH)

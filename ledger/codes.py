@@ -340,16 +340,21 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The shares do not match the organization's current key custodians or their coverage.",
             "Look up the custodians, and split the key again if they cover it.",
         ),
+        "custodians.not_proposed": Explanation(
+            "No valid proposal from the last 30 days names these custodians with this coverage.",
+            "Have an administrator name them, and then approve them in the same order.",
+        ),
+        "custodians.officer_suspended": Explanation(
+            "A suspended privacy officer cannot approve key custodians.",
+            "Ask another privacy officer of the organization.",
+        ),
         "custodians.not_two": Explanation(
             "Key custodians must be two different members, other than the one that names them.",
             "Name two other members. A network with fewer than three nodes cannot have custodians.",
         ),
         "custodians.same_holder": Explanation(
             "Through a handover, one member would have the keys of both custodians of a pair.",
-            (
-                "Choose another member. Before a removal, the members that use this pair can also "
-                "name other custodians and wait until their keys are split again."
-            ),
+            "Choose another member.",
         ),
         "custodians.unusable": Explanation(
             "A member that is suspended or has no node cannot be a key custodian.",

@@ -19,6 +19,7 @@ from cli.session import Invocation, Session, administrator_command, member_comma
 from client import endpoints
 from client.models.consortium import Consortium
 from ledger.governance.departures import missing_keys
+from ledger.records.custodians import joined_pairs
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationPrefixes,
@@ -27,7 +28,16 @@ from ledger.schema.consortium import (
     OrganizationRestore,
     OrganizationSuspend,
 )
-from ledger.schema.custodians import CUSTODIANS, Coverage, CustodiansEntry, CustodiansName
+from ledger.schema.custodians import (
+    CUSTODIAN_NAMING,
+    CUSTODIAN_PAIR,
+    CUSTODIANS,
+    KEY_HEIRS,
+    Coverage,
+    CustodiansApprove,
+    CustodiansEntry,
+    CustodiansName,
+)
 from ledger.schema.identity import ORGANIZATION_KEY, OrganizationEntry
 from ledger.schema.record import SHARES
 from ledger.schema.succession import FormerMemberEntry, KeyRange
@@ -244,6 +254,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
             why="keys cannot be taken back, and a suspended member's own keys may be stolen",
             fix="have the removal proposed again with an active member as the successor",
         )
+    await _check_no_shares(session, subject.organization, successor)
     builder = session.builder()
     builder.hand_over(proposal, keys[successor])
     made = await session.submit(builder, proposal=proposal, successor=successor)
@@ -252,6 +263,18 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
         f"keys sealed to {successor} at height {made['height']}; the removal takes effect when its "
         "gateway accepts them",
     )
+
+
+async def _check_no_shares(session: Session, member: str, successor: str) -> None:
+    """Raises `InvalidArgument` while a handover would give one member both shares of a key."""
+    approved = await session.api.value(KEY_HEIRS.key(), KEY_HEIRS)
+    for pair in sorted(joined_pairs(approved.heirs if approved else (), member)):
+        if split := await session.api.value(CUSTODIAN_PAIR.key(*pair), CUSTODIAN_PAIR):
+            raise InvalidArgument(
+                f"{' and '.join(pair)} still have key shares, so no keys were handed over",
+                why="one member would have both shares of other members' keys",
+                fix=f"wait until the gateway of {successor} has erased them ({split.uses} left)",
+            )
 
 
 async def _check_has_keys(
@@ -288,22 +311,29 @@ async def _check_has_keys(
     help="Emergency summaries or all unrestricted records (default: as before, or summaries).",
 )
 @click.option("--none", "dismiss", is_flag=True, help="Dismiss the custodians.")
+@click.option("--approve", is_flag=True, help="Approve these custodians, as a privacy officer.")
 @require(
     lambda given: (
         (len(given["members"]) == SHARES and not given["dismiss"])
-        or not (given["members"] or given["coverage"])
+        or not (given["members"] or given["coverage"] or given["approve"])
     ),
     "key custodians are named as a pair",
     "pass two other members, with or without --coverage, or pass only --none",
 )
 @administrator_command
 async def custodians(
-    session: Session, *, members: tuple[str, ...], coverage: Coverage | None, dismiss: bool
+    session: Session,
+    *,
+    members: tuple[str, ...],
+    coverage: Coverage | None,
+    dismiss: bool,
+    approve: bool,
 ) -> None:
     """Show or name your organization's two key custodians.
 
-    Naming them requires an administrator. They grant keys while your node is down. If they collude,
-    they can read all covered records without a log entry.
+    An administrator names them. For a new custodian or a wider coverage, a privacy officer then
+    repeats the command with --approve. Custodians grant keys while your node is down. If they
+    collude, they can read all covered records without a log entry.
     """
     own = session.wallet.organization
     if own is None:
@@ -313,9 +343,9 @@ async def custodians(
     entry = await session.api.value(CUSTODIANS.key(own), CUSTODIANS)
     entry = entry or CustodiansEntry((), "summaries")
     if members or dismiss:
-        entry = CustodiansEntry(members, coverage or entry.coverage)
+        action = CustodiansApprove if approve else CustodiansName
         try:
-            await session.submit(CustodiansName(members, entry.coverage))
+            await session.submit(action(members, coverage or entry.coverage))
         except TransactionRejected as error:
             for index, member in enumerate(members):
                 if error.field.endswith(f"members[{index}]"):
@@ -326,9 +356,19 @@ async def custodians(
                         origin=error,
                     ) from None
             raise
+        entry = await session.api.value(CUSTODIANS.key(own), CUSTODIANS) or entry
+    proposed = None
+    if naming := await session.api.value(CUSTODIAN_NAMING.key(own), CUSTODIAN_NAMING):
+        proposed = to_document(naming)
+        print_progress(
+            "A change is waiting for a privacy officer: medlock consortium organization custodians "
+            f"{' '.join(naming.custodians.members)} --coverage {naming.custodians.coverage} "
+            "--approve --as FILE"
+        )
+    elif members or dismiss:
         print_progress("Your gateway now updates the shares. `medlock status` shows its progress.")
     shown = {"custodians": ", ".join(entry.members) or "none", "coverage": entry.coverage}
-    print_document(to_document(entry), lines(shown))
+    print_document(to_document(entry) | {"proposed": proposed}, lines(shown))
 
 
 @organization.command("rotate-key")

@@ -3,9 +3,12 @@
 A share has the name and size of its key, so it is represented and sealed as a `CategoryKey`.
 """
 
+import hmac
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final, NamedTuple
+
+from msgspec import msgpack
 
 from chain.errors import InvalidMessage
 from client.crypto.category import (
@@ -43,9 +46,10 @@ def split(
 ) -> tuple[bytes, tuple[Share, ...]]:
     """Splits `key` afresh. Returns the attachment with both sealed shares, and their ledger
     entries. Raises `InvalidMessage` if a custodian's public key is unusable."""
-    # A retried request can repeat `random`, and must not give other custodians the same shares.
-    pair = b"".join(organization_owner(each.id) for each in custodians.members)
-    first = CategoryKey(key.name, sha256(random(KEY_BYTES) + pair).digest())
+    # A retried request can repeat `random`, which must repeat no share for another key or holder.
+    holders = [(each.id, each.encryption_key.hash) for each in custodians.members]
+    context = msgpack.encode(("medlock first share", chain_id, key.name.parts, key.secret, holders))
+    first = CategoryKey(key.name, hmac.digest(random(KEY_BYTES), context, "sha256"))
     seals, shares = [], []
     for member, share in zip(custodians.members, (first, combine(key, first)), strict=True):
         recipient = Recipient(organization_owner(member.id), member.encryption_key)

@@ -21,7 +21,7 @@ from gateway.keys.key_grants import (
 )
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import reader_of
-from gateway.keys.splitting import POLL_S, KeySplitter
+from gateway.keys.splitting import POLL_S, KeySplitter, erase_joined_shares
 from ledger import queries
 from ledger.ids import owner_of
 from ledger.records.custodians import granted_shares
@@ -127,3 +127,4 @@ async def run_custody(chain: Chain, granter: ShareGranter, splitter: KeySplitter
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(follow_in_memory(chain, [granter, splitter], start))
         tasks.create_task(splitter.run())
+        tasks.create_task(erase_joined_shares(chain))

@@ -8,10 +8,12 @@ import asyncio
 import logging
 from collections.abc import Iterator, Sequence
 from functools import lru_cache, partial
+from struct import Struct
 from typing import Any, Final, NamedTuple
 
 from chain.errors import InvalidMessage, MedlockError
 from chain.keys import EncryptionKey
+from client.builder import CATEGORY_BYTES
 from client.crypto.category import CategoryKey, CategoryName
 from client.crypto.sealing import seal
 from client.crypto.shares import Custodians
@@ -25,6 +27,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
 from ledger.ids import OWNER_BYTES
+from ledger.records.custodians import delaying_pairs, have_one_holder
 from ledger.schema.custodians import CUSTODIANS, KEY_SPLIT, KeySplit
 from ledger.schema.identity import PatientRegister
 from ledger.schema.record import CATEGORY, SHARES, CategoryOpen, CategoryRotate
@@ -36,6 +39,7 @@ from node.health.warnings import NodeWarning
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_SPLITS_MAX: Final = 64
 POLL_S: Final = 1.0
+_SPLIT_KEY: Final = Struct(f">{OWNER_BYTES}s{CATEGORY_BYTES}s{OWNER_BYTES}sI")
 _NAME_FIX: Final = "name two other members with medlock consortium organization custodians ORG ORG"
 
 
@@ -63,6 +67,9 @@ def _problem(state: DecodedState, named: Custodians | None) -> str | None:
             return f"the key custodian {each.id} is suspended"
         if not _is_usable(each.encryption_key):
             return f"the key custodian {each.id} has an unusable encryption key"
+    members = [each.id for each in named.members]
+    if have_one_holder(state, members):
+        return f"an approved handover joins the key custodians {' and '.join(members)}"
     return None
 
 
@@ -73,6 +80,32 @@ def _is_usable(key: EncryptionKey) -> bool:
     except InvalidMessage:
         return False
     return True
+
+
+async def erase_joined_shares(chain: Chain) -> None:
+    """Erases any author's shares that delay a handover from or to this member, until canceled."""
+    after = b""
+    while True:
+        if not (pairs := delaying_pairs(decoded(chain.state), chain.member)):
+            await asyncio.sleep(POLL_S)
+            continue
+        page = await chain.in_thread(
+            partial(KEY_SPLIT.page, chain.state, b"", TRANSACTION_SPLITS_MAX, after)
+        )
+        joined = [key for key, split in page if tuple(sorted(split.custodians)) in pairs]
+        try:
+            if joined:
+                await chain.commit_actions(*map(_erasing, joined))
+        except MedlockError as error:
+            _LOG.info("cannot erase the shares that delay a handover yet: %s", error.code)
+            await asyncio.sleep(POLL_S)
+        else:
+            after = page[-1][0] if page else b""
+
+
+def _erasing(key: bytes) -> KeySplit:
+    patient, category, author, epoch = _SPLIT_KEY.unpack(key)
+    return KeySplit(patient, category, author, epoch, None)
 
 
 class _Goal(NamedTuple):

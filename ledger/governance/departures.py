@@ -15,10 +15,10 @@ from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
-from ledger.records.custodians import check_heir, dismiss_custodians
+from ledger.records.custodians import check_heir, delaying_pairs
 from ledger.request import Request
 from ledger.schema.consortium import VOTE, OrganizationRemove, ProposalEntry
-from ledger.schema.custodians import KEY_HEIRS, Heir
+from ledger.schema.custodians import Heir
 from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, SUSPENSION, SuspensionEntry
 from ledger.schema.record import KeyGrant
 from ledger.schema.succession import (
@@ -65,13 +65,6 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
     check_heir(state, Heir(member, successor), field)
 
 
-def record_heir(request: Request, member: str, successor: str) -> None:
-    """Records an approved handover. From now on, `successor` may have the keys of `member`, because
-    even an offer that the ledger rejects discloses them."""
-    heirs = check_heir(request.state, Heir(member, successor), "proposal")
-    KEY_HEIRS.put(request.state, entry=heirs)
-
-
 def depart(request: Request, proposal: bytes, subject: OrganizationRemove) -> None:
     """Removes a member from the consortium after a vote. Its state entry is kept, because older
     entries refer to it."""
@@ -82,7 +75,6 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRemove) -> No
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
     FORMER_MEMBER.put(state, owner, entry=left)
     ORGANIZATION.put(state, member, entry=replace(entry, node=None))
-    dismiss_custodians(request, member)
     # A permanent suspension lets every check for suspended organizations cover former members too,
     # without an additional read per transaction.
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, SuspensionEntry(now_ms))
@@ -106,6 +98,8 @@ def offer(request: Request, action: HandoverOffer) -> None:
     if request.member != subject.organization:
         raise Rejected("handover.not_party", "proposal")
     _check_complete(request.state, subject, action.keys, "keys")
+    if delaying_pairs(request.state, request.member):
+        raise Rejected("handover.shares_remain", "proposal")
     if is_organization_suspended(request.state, request.member):
         WHILE_SUSPENDED.charge(request, "type")
     HANDOVER.put(request.state, action.proposal, entry=HandoverEntry(action.keys, action.sealed))

@@ -16,6 +16,7 @@ from ledger.governance.decisions import require_proposal
 from ledger.governance.rates import PROPOSALS
 from ledger.governance.voting import PROPOSAL_MS, Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
+from ledger.records.custodians import record_heir
 from ledger.request import Request
 from ledger.schema.consortium import (
     ACTIVATION,
@@ -142,7 +143,7 @@ def _decide(
     if status == "enacted" and entry.status == "open" and successor is not None:
         departures.check_successor_agrees(request.state, proposal, successor)
         assert isinstance(entry.subject, OrganizationRemove), "only a removal has a successor"
-        departures.record_heir(request, entry.subject.organization, successor)
+        record_heir(request, entry.subject.organization, successor)
         expires_ms = now_ms + PROPOSAL_MS
         status, entry = "approved", replace(entry, expires_ms=expires_ms)
     elif status == "enacted":

@@ -297,7 +297,7 @@ def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
     is_colleague = sender.kind in PROPOSER_KINDS and sender.organization == hospital
     if not _has_set_keys(entry) or not (is_officer or is_colleague):
         raise Rejected("identity.not_party", "change")
-    if first is None or _is_void(state, first):
+    if first is None or is_void(state, first):
         return False
     has_officer = is_officer or _is_officer(state, _staff(state, first), entry)
     if first.principal == request.sender or not has_officer:
@@ -370,7 +370,7 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
     signing keys invalidated since signing, or is denied access by an affected patient."""
     state, now_ms = request.state, request.block.timestamp_ms
     staff = _staff(state, signer)
-    if _is_void(state, signer):
+    if is_void(state, signer):
         raise Rejected("identity.void", "change")
     if _has_set_keys(entry):
         return  # The new keys signed any denials, and must not be withdrawn because of them.
@@ -387,8 +387,8 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
             raise Rejected("identity.needs_regulator", "change")
 
 
-def _is_void(state: EntryReader, signer: Signer) -> bool:
-    """Returns True if a staff member's signature on an identity change no longer counts, because
+def is_void(state: EntryReader, signer: Signer) -> bool:
+    """Returns True if a staff member's signature on a two-person change no longer counts, because
     they are suspended or their keys have been blocked since they signed."""
     staff, blocking = _staff(state, signer), BLOCKING.get(state, signer.principal)
     was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms

@@ -5,6 +5,7 @@ keys before their next write. They must do so again after a grace period (the ov
 until then some transactions may still be sealed to the old key.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -103,5 +104,15 @@ def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
     still add category keys that are sealed to the old key."""
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)
-    made = Rekeying(member, now_ms, now_ms + overlap_ms)
+    # This supersedes an earlier change of custodians.
+    made = Rekeying(member, now_ms, now_ms + overlap_ms, 0)
     REKEYINGS.put(request.state, entry=RekeyingsEntry((*others, made)))
+
+
+def end_epochs_of(request: Request, members: Sequence[str]) -> None:
+    """Retires the category keys under which `members` write, and no other author's."""
+    known = {each.organization: each for each in rekeyings(request.state).members}
+    for member in members:
+        earlier = known.get(member, Rekeying(member, 0, 0, 0))
+        known[member] = replace(earlier, custodians_ms=request.block.timestamp_ms)
+    REKEYINGS.put(request.state, entry=RekeyingsEntry(tuple(known.values())))

@@ -63,8 +63,8 @@ def check_fresh(
     state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
     """Rejects a write if its category is erased, or if its key was retired by block time `at_ms`
-    because a consent was revoked or a member changed its encryption key."""
-    fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
+    because a consent was revoked, or an encryption key or the author's custodians changed."""
+    fresh_after_ms = rekeyings(state).fresh_after_ms(author, at_ms)
     scope = state.read(SCOPE.key(owner), SCOPE)
     if scope is not None:
         if is_erased(scope, category):

@@ -8,6 +8,7 @@ from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, PrincipalId, Unsigned
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.fields import Epoch
+from ledger.schema.identity_change import Signer
 from ledger.schema.record import SHARES, KeyGrant
 from ledger.schema.table import SINGLETON, Table, binary, terminated, text, uint32
 
@@ -50,9 +51,19 @@ class CustodiansName(Record, frozen=True, tag="custodians.name"):
     """Names two other `members`, or none, as the key custodians of the sender's organization.
 
     `coverage` is `summaries` for emergency summaries, or `unrestricted` for all patient records
-    that are not restricted.
+    that are not restricted. A new custodian or a wider coverage waits for `custodians.approve`.
 
     Sender: an administrator.
+    """
+
+    members: Pair
+    coverage: Coverage
+
+
+class CustodiansApprove(Record, frozen=True, tag="custodians.approve"):
+    """Approves the organization's latest `custodians.name`, whose fields it must repeat.
+
+    Sender: a privacy officer with a wallet.
     """
 
     members: Pair
@@ -63,7 +74,8 @@ class KeySplit(Record, frozen=True, tag="key.split"):
     """Gives the sender's custodians new shares of a category key, and erases its earlier shares.
     Without `split`, it only erases them.
 
-    Sender: the gateway of `author`, or of its successor.
+    Sender: the gateway of `author`, or of its successor. Any gateway may erase shares that an
+    approved handover would bring together.
     """
 
     patient: PrincipalId
@@ -85,7 +97,7 @@ class ShareGrant(Record, frozen=True, tag="share.grant"):
     grant: KeyGrant
 
 
-CustodianAction: TypeAlias = CustodiansName | KeySplit | ShareGrant
+CustodianAction: TypeAlias = CustodiansName | CustodiansApprove | KeySplit | ShareGrant
 
 
 class CustodiansEntry(Record, frozen=True):
@@ -95,8 +107,15 @@ class CustodiansEntry(Record, frozen=True):
     coverage: Coverage
 
 
+class NamingEntry(Record, frozen=True):
+    """The `custodians` that an administrator has named, which a privacy officer must approve."""
+
+    custodians: CustodiansEntry
+    proposer: Signer
+
+
 class PairEntry(Record, frozen=True):
-    """The number of members that name two custodians, plus the keys split between those two."""
+    """The number of keys that are split between two custodians."""
 
     uses: Unsigned
 
@@ -116,11 +135,13 @@ class HeirsEntry(Record, frozen=True):
 
 CUSTODIANS: Final = Table("custodians/", CustodiansEntry, text("member"))
 """The key custodians of each member that has ever named any."""
+CUSTODIAN_NAMING: Final = Table("custodian-naming/", NamingEntry, text("member"))
+"""Each member's latest naming of custodians, until it is approved."""
 KEY_SPLIT: Final = Table(
     "key-split/", Split, binary("patient") + binary("category") + binary("author") + uint32("epoch")
 )
 """The custodians' shares of each category key."""
 CUSTODIAN_PAIR: Final = Table("custodian-pair/", PairEntry, terminated("first") + text("second"))
-"""The pairs of custodians that are in use, each in alphabetical order."""
+"""The pairs of custodians that have shares, each in alphabetical order."""
 KEY_HEIRS: Final = Table("key-heirs", HeirsEntry, SINGLETON)
 """The members that may have other members' private keys."""

@@ -24,7 +24,7 @@ from ledger.schema.consent import (
     ReaderIntroduce,
 )
 from ledger.schema.consortium import GatewayFence, GatewayMark, StorageDeclare
-from ledger.schema.custodians import CustodiansName
+from ledger.schema.custodians import CustodiansApprove, CustodiansName
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import (
     KeyLease,
@@ -215,6 +215,7 @@ def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
         [
             harness.prepared("doctor-b", claim),
             harness.prepared("admin-a", CustodiansName(custodians, "unrestricted")),
+            harness.prepared("auditor-a", CustodiansApprove(custodians, "unrestricted")),
             harness.prepared("gateway-a", key_split("anna", custodians)),
             harness.prepared("gateway-w", share_grant(read_at, "wholesaler")),
         ],

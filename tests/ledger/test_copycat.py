@@ -73,6 +73,7 @@ SHARED: Final = DECISIONS | {
     "careplan.revise": "careplan.version_out_of_order",
     "category.rotate": "category.epoch_out_of_order",
     "consent.revoke": "consent.revoked_already",
+    "custodians.approve": "custodians.not_proposed",
     "emergency.close": "emergency.not_open",
     "erasure.attest": "erasure.attested_already",
     "excursion.dispose": "excursion.unknown",

@@ -142,7 +142,7 @@ def _rejects(code: str, field: str) -> Callable[[Request], None]:
     return rule
 
 
-_TOO_MANY: Final = RekeyingsEntry((Rekeying("a", 1, 1),) * 10_000)
+_TOO_MANY: Final = RekeyingsEntry((Rekeying("a", 1, 1, 1),) * 10_000)
 UNREADABLE: Final[dict[str, Callable[[Request], None]]] = {
     "too large": lambda it: REKEYINGS.put(it.state, entry=_TOO_MANY),
     "out of range": lambda it: EVENT_COUNT.put(it.state, entry=NumberEntry(-1)),

@@ -52,7 +52,7 @@ def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
         ["ok"],
         ["ok"],
         ["ok", "ok", "ok", "ok", "proxy.not_appointed"],
-        ["ok", "ok", "ok", "key.granted_already"],
+        ["ok", "ok", "ok", "ok", "key.granted_already"],
         ["ok", "ok", "ok", "ok"],
         ["ok", "ok", "ok", "ok", "ok"],
         ["ok", "ok", "ok", "identity.not_due", "ok"],

@@ -54,7 +54,11 @@ def test_records_open_while_their_author_is_down(devices: Devices, consortium: C
     patient = consortium.new_patient()
     for hospital in ("hospital-a", "hospital-b"):
         named = consortium.do(f"{hospital}-administrator", *CUSTODIANS)
-        assert named == {"members": ["wholesaler", "manufacturer"], "coverage": "unrestricted"}
+        assert named == {
+            "members": ["wholesaler", "manufacturer"],
+            "coverage": "unrestricted",
+            "proposed": None,
+        }
     demo = json.loads((consortium.path / "hospital-b" / "demo.json").read_bytes())
     record = consortium.do("hospital-a", "record", "list", "--patient", demo["patient"])["records"][
         0

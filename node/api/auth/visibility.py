@@ -14,6 +14,7 @@ from ledger.identity.persons import same_person
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
+from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIANS
 from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER
 from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, PRINCIPAL, PROXY_KINDS, REKEYINGS
@@ -27,6 +28,8 @@ from node.backend import Busy, is_current
 from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
+    CUSTODIAN_NAMING.prefix,
+    CUSTODIANS.prefix,
     EVENT.prefix,
     EVENT_NUMBER.prefix,
     ORGANIZATION.prefix,

@@ -28,11 +28,15 @@ from cli.records.bundle_submission import now_ms
 from cli.session import VALIDITY_MS
 from client.api import connect
 from client.builder import TransactionBuilder
+from client.crypto.category import Recipient
+from client.crypto.shares import Custodians
 from client.errors import ClientError
 from client.genesis_file import save_card, save_genesis
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
+from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.custodians import CUSTODIAN_PAIR, KeySplit
 from ledger.schema.identity import OrganizationRekey
 from node.api.auth.access import SCOPES_OF_KIND, Scope
 from node.operator.directory import read_card
@@ -49,6 +53,7 @@ from tests.ledger.governance_harness import card_of
 from tests.ledger.harness import ENCRYPTION
 from tests.support import next_version
 from tests.support.randomness import random_bytes
+from tests.support.waiting import until
 
 B_KEY = SigningKey(b"b" * 32)
 OTHER_KEY = SigningKey(b"o" * 32)
@@ -93,11 +98,15 @@ class GovernanceCommands(MemberCommands):
         wallet = self.staffed_consortium.wallets[sender]
         builder = TransactionBuilder(self.staffed_consortium.network, wallet, random_bytes)
         builder.add(action)
+        self.commit(builder)
+
+    def commit(self, builder: TransactionBuilder) -> None:
+        wallet = builder.sender
         built = builder.sign(now_ms() + VALIDITY_MS)
 
         async def submit() -> None:
             async with connect(self.address, (wallet.principal, wallet.signing_key)) as api:
-                assert (await api.submit(built.raw)).result == OK
+                assert (await api.submit(built.raw, built.attachments)).result == OK
 
         asyncio.run(submit())
 
@@ -534,6 +543,52 @@ def test_names_the_custodian_at_fault(cli: GovernanceCommands) -> None:
     cli.announce()
     pair = ["hospital-a", "hospital-b"]
     cli.ok(*command, *pair)
-    assert cli.ok(*command) == {"members": pair, "coverage": "summaries"}
+    assert cli.ok(*command) == {"members": pair, "coverage": "summaries", "proposed": None}
     cli.ok(*command, "--none")
     assert cli.ok(*command)["members"] == []
+
+
+class TestWithoutWaiver:
+    """All three members are hospitals, and the parameters are those of production."""
+
+    @pytest.fixture
+    def staffed_consortium(self, monkeypatch: pytest.MonkeyPatch) -> StaffedConsortium:
+        monkeypatch.setattr("tests.cli.member_commands.TESTNET_PARAMETERS", {})
+        monkeypatch.setattr(StaffedConsortium, "members", [(it, "hospital") for it in MEMBERS])
+        return StaffedConsortium()
+
+    @pytest.mark.guarantee("G33", "G35")
+    def test_custodians_need_an_officer_and_delay_a_handover(self, cli: GovernanceCommands) -> None:
+        cli.announce()
+        organization, pair = ("consortium", "organization"), ["hospital-a", "hospital-b"]
+        naming = (*organization, "custodians", *pair, "--coverage", "unrestricted")
+        waiting = cli.ok(*naming, "--as", "regulator-administrator")
+        assert (waiting["members"], waiting["proposed"]["custodians"]["members"]) == ([], pair)
+        assert cli.ok(*naming, "--approve", "--as", "regulator-auditor")["members"] == pair
+
+        wallet = cli.staffed_consortium.wallets["regulator"]
+        builder = TransactionBuilder(cli.staffed_consortium.network, wallet, random_bytes)
+        members = queries.members(cli.command_node.store.state)
+        builder.custodians = Custodians(
+            tuple(it for it in members if it.id in pair), "unrestricted"
+        )
+        author = Recipient(wallet.author, wallet.organization_keys[0].public)
+        builder.register_without_keys(builder.new_id(), author)
+        cli.commit(builder)
+        cli.command_node.held_back = (KeySplit,)
+        proposal = cli.proposed(*organization, "remove", "hospital-b", "--successor", "hospital-a")
+        for voter in ("hospital-a", "regulator"):
+            cli.vote(proposal, voter)
+        hand_over = (
+            *organization,
+            "hand-over",
+            proposal,
+            "--to",
+            "hospital-a",
+            "--as",
+            "hospital-b",
+        )
+        assert "still have key shares, so no keys" in cli.fails(*hand_over)["cause"]
+        cli.command_node.held_back = ()
+        until(lambda: not list(CUSTODIAN_PAIR.scan(cli.command_node.store.state)))
+        assert cli.ok(*hand_over)["successor"] == "hospital-a"

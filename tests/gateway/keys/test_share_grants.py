@@ -26,6 +26,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     Subject,
     ValidatorRemove,
+    concerned,
 )
 from ledger.schema.custodians import (
     CUSTODIAN_PAIR,
@@ -84,6 +85,16 @@ async def write(harness: Harness, category: bytes | None = None) -> bytes:
     ).outcome
 
 
+async def decide(harness: Harness, *subjects: Subject) -> None:
+    staff = harness.hospitals.staff
+    for subject in subjects:
+        builder = harness.builder(staff[A]["administrator"])
+        proposal = builder.open_proposal(subject)
+        assert (await harness.finish(builder)).ok
+        for each in (it for it in (A, B, M, W) if it != concerned(subject)):
+            await harness.submit(staff[each]["administrator"], ProposalVote(proposal, "for"))
+
+
 def split_of(harness: Harness, record: bytes) -> Split | None:
     return KEY_SPLIT.get(decoded(harness.solo.store.state), *harness.name(record).parts)
 
@@ -100,6 +111,7 @@ def awaited(error: Unavailable) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("custodians", [(M, W), (W, B)])
+@pytest.mark.guarantee("G31")
 async def test_reads_without_the_author_until_the_consent_ends(
     harness: Harness, custodians: tuple[str, str]
 ) -> None:
@@ -160,6 +172,7 @@ async def test_reader_names_an_absent_or_lying_custodian(harness: Harness) -> No
     assert opened.content == TEXT
 
 
+@pytest.mark.guarantee("G32")
 async def test_changes_renew_the_shares_and_teach_a_custodian_nothing(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     keyring, state, key = (
@@ -213,16 +226,39 @@ async def test_writes_continue_without_a_custodian(
 ) -> None:
     await harness.register()
     await name(harness, M, W)
-    staff = harness.hospitals.staff
-    for subject in subjects:
-        builder = harness.builder(staff[A]["administrator"])
-        proposal = builder.open_proposal(subject)
-        assert (await harness.finish(builder)).ok
-        for each in (A, B, M):
-            await harness.submit(staff[each]["administrator"], ProposalVote(proposal, "for"))
+    await decide(harness, *subjects)
     assert split_of(harness, await write(harness)) is None
     (warning,) = harness.a.gateway.splitter.warnings(in_production=False)
     assert f"{W} {fate}" in warning.cause
+
+
+@pytest.mark.guarantee("G34")
+async def test_write_after_replacing_a_custodian_has_a_new_key(harness: Harness) -> None:
+    await harness.register()
+    written = []
+    for pair in ((M, W), (B, W), (B, W)):
+        await name(harness, *pair)
+        written.append(await write(harness))
+    assert [harness.name(each).epoch for each in written] == [0, 1, 1]
+
+
+@pytest.mark.guarantee("G35")
+async def test_successor_erases_the_shares_that_it_would_join(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(splitting, "TRANSACTION_SPLITS_MAX", 1)
+    await harness.register()
+    records = []
+    for pair in ((M, B), (M, W), (B, M)):
+        await name(harness, *pair)
+        records.append(await write(harness))
+    await decide(harness, ValidatorRemove(M, True), OrganizationRemove(M, B, ""))
+    records.append(await write(harness))
+    async with running(harness, B):
+        await async_until(lambda: not CUSTODIAN_PAIR.get(decoded(harness.solo.store.state), B, M))
+    assert [split_of(harness, it) is not None for it in records] == [False, True, False, False]
+    (warning,) = harness.a.gateway.splitter.warnings(in_production=False)
+    assert f"{B} and {M}" in warning.cause
 
 
 async def test_custodian_names_an_author_whose_share_is_wrong(harness: Harness) -> None:

@@ -14,7 +14,7 @@ from ledger.access.local_log import EMPTY, next_head
 from ledger.ids import emergency_summary, logged_ms
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessDispute, AccessLog, AccessResolve, ReaderIntroduce
-from ledger.schema.custodians import CustodiansName
+from ledger.schema.custodians import CustodiansApprove, CustodiansName
 from ledger.schema.fields import Deferred
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import RecordAmend
@@ -575,6 +575,7 @@ def test_flags_lines_about_what_the_chain_has_lost(harness: Harness) -> None:
 def test_flagged_line_grants_nothing_although_its_consent_is_active(harness: Harness) -> None:
     custodians = ("hospital-b", "wholesaler")
     assert harness.submit("admin-a", CustodiansName(custodians, "unrestricted")) == OK
+    assert harness.submit("auditor-a", CustodiansApprove(custodians, "unrestricted")) == OK
     assert harness.submit("gateway-a", key_split("anna", custodians)) == OK
     line = deferred(access("1", RECORD, cited=FOR_B), EMPTY.head, harness.timestamp_ms)
     assert is_flagged(harness, "gateway-b", line)

@@ -47,7 +47,7 @@ from ledger.schema.consortium import (
     ProposalVote,
     StorageDeclare,
 )
-from ledger.schema.custodians import CustodiansName
+from ledger.schema.custodians import CUSTODIAN_NAMING, CustodiansApprove, CustodiansName
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import (
     ClaimDecide,
@@ -561,15 +561,27 @@ def name_custodians(_: EdgeCaseHarness, __: str) -> Scenario:
     yield example("hospital-b-admin", CustodiansName(("hospital-a", "manufacturer"), "summaries"))
 
 
-def split_key(_: EdgeCaseHarness, run: str) -> Scenario:
-    patient, _read = yield from accessed(run)
+def approve_custodians(_: EdgeCaseHarness, __: str) -> Scenario:
+    members = ("hospital-a", "manufacturer")
+    yield by("hospital-b-admin", CustodiansName(members, "summaries"))
+    yield example("hospital-b-auditor", CustodiansApprove(members, "summaries"))
+
+
+def with_custodians(harness: EdgeCaseHarness) -> Scenario:
     yield by("hospital-a-admin", CUSTODIANS)
+    if CUSTODIAN_NAMING.get(decoded(harness.state), "hospital-a") is not None:
+        yield by(OFFICER, CustodiansApprove(CUSTODIANS.members, CUSTODIANS.coverage))
+
+
+def split_key(harness: EdgeCaseHarness, run: str) -> Scenario:
+    patient, _read = yield from accessed(run)
+    yield from with_custodians(harness)
     yield example("hospital-a-service", key_split(patient, CUSTODIANS.members, run))
 
 
-def grant_share(_: EdgeCaseHarness, run: str) -> Scenario:
+def grant_share(harness: EdgeCaseHarness, run: str) -> Scenario:
     patient, read = yield from accessed(run)
-    yield by("hospital-a-admin", CUSTODIANS)
+    yield from with_custodians(harness)
     yield by("hospital-a-service", key_split(patient, CUSTODIANS.members, run))
     yield example("hospital-b-service", share_grant(read, "hospital-b", run))
 
@@ -1067,8 +1079,14 @@ def post_notice(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 ScenarioFactory: TypeAlias = Callable[[EdgeCaseHarness, str], Scenario]
 
-UNREPEATABLE: Final = (propose_cancellation, recount_activation, accept_handover)
-"""Scenarios that change the voters or schedule new rules, so they cannot share a network."""
+UNREPEATABLE: Final = (
+    propose_cancellation,
+    recount_activation,
+    accept_handover,
+    approve_custodians,
+)
+"""Scenarios that cannot share a test network: they change the voters, schedule new rules, or give
+an approval that it waives."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
     rekey,
@@ -1104,6 +1122,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     log_access_to_a_category,
     grant_key,
     name_custodians,
+    approve_custodians,
     split_key,
     grant_share,
     introduce_reader,

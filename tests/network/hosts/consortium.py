@@ -105,6 +105,15 @@ class Host:
             raise OSError(f"{self.member}: medlock {arguments}: {done.stdout}{done.stderr}")
         return done.stdout.strip()
 
+    def name_custodians(self) -> None:
+        """Names key custodians, and enrolls a privacy officer who approves them."""
+        wallet = f"./{self.member}-officer.wallet"
+        card = self.medlock(f"wallet new {wallet} --kind auditor --org {self.member} --json")
+        self.medlock(f"principal enroll - --timeout {PATIENCE_S}", card)
+        naming = "consortium organization custodians manufacturer wholesaler"
+        self.medlock(naming)
+        self.medlock(f"{naming} --approve --as {wallet}")
+
     def administer(self, command: str) -> None:
         """Runs a command as root in this host's network namespace."""
         subprocess.run([*self._enter, *shlex.split(command)], check=True)
@@ -159,7 +168,7 @@ class Consortium(Shell):
         self.wait_until_ready()
         self.check(status)
         for member in HOSPITALS:
-            self.hosts[member].medlock("consortium organization custodians manufacturer wholesaler")
+            self.hosts[member].name_custodians()
 
     def wait_until_ready(self) -> None:
         for host in self.hosts.values():

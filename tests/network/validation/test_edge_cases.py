@@ -50,6 +50,7 @@ from tests.ledger.edge_cases.harness import (
 )
 from tests.ledger.edge_cases.owners import Owners
 from tests.ledger.edge_cases.scenarios import (
+    CUSTODIANS,
     UNREPEATABLE,
     founding,
     log_access_to_a_category,
@@ -146,6 +147,8 @@ class ScenarioRunner:
         assert (await self._submit(api, by("hospital-a-admin", prefixes)))[0] == "ok"
         for name in ROLES:  # The manufacturer's vote is rejected, and so are those that come late.
             await self._submit(api, by(f"{name}-admin", ProposalVote(prefixes.proposal, "for")))
+        # Replacing the custodians later would retire the keys of running scenarios.
+        assert (await self._submit(api, by("hospital-a-admin", CUSTODIANS)))[0] == "ok"
         step = await self._until_example(api, founding(self.harness))
         assert (await self._submit(api, step))[0] == "ok"
 
