@@ -85,7 +85,8 @@ class Status(Record, frozen=True, tag="status"):
 
     `heard` lists the members that the sender is directly connected to (rule 12). `sequence` always
     increases, so a replayed Status can be recognized. `needs_block` asks the others to decide
-    `height` even without a transaction (rule 18).
+    `height` even without a transaction (rule 18). `clock_is_wrong` says that the sender rejects new
+    blocks because of its own clock. It is used only to warn operators.
     """
 
     height: Height
@@ -95,6 +96,7 @@ class Status(Record, frozen=True, tag="status"):
     heard: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
     sequence: Unsigned
     needs_block: bool = False
+    clock_is_wrong: bool = False
 
 
 Message = PrePrepare | Prepare | Commit | ViewChange | NewView | Status

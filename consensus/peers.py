@@ -98,7 +98,7 @@ class Peers:
         """Returns whether `member` is connected, and its heartbeat shows that it votes at `height`
         or did so moments ago. A validator without its key sends no valid heartbeat."""
         status = self._status.get(member) if member in self._connected else None
-        if status is None or status.phase in {"abstaining", "syncing"}:
+        if status is None or status.clock_is_wrong or status.phase in {"abstaining", "syncing"}:
             return False
         decided_at = self._decided_at.get(status.height)
         is_recent = decided_at is not None and now - decided_at < 2 * self._timing.status_s

@@ -110,6 +110,8 @@ class Replica:
         self._saved_record = None if abstaining else record
         self._saved_blocks = () if abstaining else tuple(blocks.values())
         self.unrecorded_ms = unrecorded_ms
+        self.clock_is_wrong = False
+        """Set by the node while its clock makes it reject new blocks. Heartbeats pass it on."""
         self._peers = Peers(timing)
         self._future = FutureVotes()
         self._work_pending = False
@@ -166,8 +168,10 @@ class Replica:
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)
 
     def validators_not_voting(self, now: float) -> list[str]:
-        """Returns the validators that are disconnected, behind, abstaining or without their key."""
-        votes = self.can_sign and self._phase != "abstaining" and not self._is_below_record
+        """Returns the validators that are disconnected, behind, abstaining, or without their key or
+        a correct clock."""
+        is_silent = self.clock_is_wrong or self._phase in {"abstaining", "syncing"}
+        votes = self.can_sign and not is_silent
         return [
             each
             for each in self.tip.validators.members
@@ -719,7 +723,9 @@ class Replica:
         return tuple(Packet(own[kind], None) for kind in _RESENT if kind in own)
 
     def _status(self) -> Packet:
-        return self._signer.status(self._state, self._phase, self._peers.connected)
+        return self._signer.status(
+            self._state, self._phase, self._peers.connected, clock_is_wrong=self.clock_is_wrong
+        )
 
     def _broadcast_status(self, now: float) -> None:
         """Broadcasts a heartbeat and schedules the next one. The primary sends them more often."""

@@ -42,10 +42,14 @@ class VoteSigner:
     def sign(self, message: Message) -> Signed:
         return Signed(self.me, message, self.signature(message))
 
-    def status(self, state: HeightState, phase: Phase, connected: tuple[str, ...]) -> Packet:
+    def status(
+        self, state: HeightState, phase: Phase, connected: tuple[str, ...], *, clock_is_wrong: bool
+    ) -> Packet:
         """Returns this member's next signed heartbeat, with a new sequence number."""
         self._sequence += 1
         heard = tuple(name for name in connected if name in state.tip.validators)
         tip, needs_block = state.tip.certificate, state.needs_block
-        status = Status(state.height, state.view, phase, tip, heard, self._sequence, needs_block)
+        status = Status(
+            state.height, state.view, phase, tip, heard, self._sequence, needs_block, clock_is_wrong
+        )
         return Packet(self.sign(status), None)

@@ -19,6 +19,7 @@ from node.health.condition import (
     BEHIND_S,
     CUT_OFF,
     SILENT,
+    WRONG_CLOCK,
     Facts,
     Reason,
     common_offset,
@@ -174,8 +175,6 @@ class Health:
         replica = self._replica()
         validators = replica.tip.validators
         absent = replica.validators_not_voting(self._clock.monotonic_s())
-        if replica.can_sign and not self._trusts_clock():
-            absent = sorted({*absent, replica.me})
         spare = len(validators.members) - len(absent) - validators.quorum
         if absent and spare <= 0:
             effect = "too few validators vote" if spare else "one more failure would stop the chain"
@@ -186,8 +185,11 @@ class Health:
             )
 
     def measure(self) -> None:
-        """Updates the health metrics, and logs each operator warning when it begins or ends."""
-        found, warnings = self.reasons(), self.warnings()
+        """Updates the health metrics and what heartbeats say about the clock, and logs each
+        operator warning when it begins or ends."""
+        found = self.reasons()
+        self._replica().clock_is_wrong = is_any(found, WRONG_CLOCK)
+        warnings = self.warnings()
         self._metrics.set_problems([each.code for each in found], [each.code for each in warnings])
         self._metrics.rules_version.set(self._active().parameters.rules_version)
         header = self._replica().tip.header

@@ -69,13 +69,12 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     if is_limited and overdue_review(request.state, request.author, now_ms) is not None:
         raise Rejected("emergency.review_overdue", "emergency")
     _check_none_open(request, patient, now_ms)
-    cases = _unreviewed(request)
     if is_limited:
-        _check_limits(request, cases)
+        _check_limits(request)
     entry = EmergencyEntry(
         request.member,
         reviewer_of(request.state, home, request.member),
-        sum(now_ms - each.opened_ms < EMERGENCY_SURGE_MS for each in cases) + 1,
+        len(_unreviewed(request, max(0, now_ms - EMERGENCY_SURGE_MS + 1))) + 1,
         request.sender,
         now_ms,
         now_ms + rules.emergency_ms,
@@ -120,9 +119,9 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
     return None
 
 
-def _check_limits(request: Request, cases: list[EmergencyEntry]) -> None:
-    """Rejects the action if the sender or their organization, whose unreviewed emergencies are
-    `cases`, is at its limit."""
+def _check_limits(request: Request) -> None:
+    """Rejects the action if the sender or their organization has too many unreviewed cases."""
+    cases = _unreviewed(request)
     if sum(each.opened_by == request.sender for each in cases) >= CLINICIAN_EMERGENCIES_MAX:
         raise Rejected("emergency.share_used", "emergency")
     counted = sum(not _was_opener_blocked(request, each) for each in cases)
@@ -131,8 +130,12 @@ def _check_limits(request: Request, cases: list[EmergencyEntry]) -> None:
         raise Rejected("emergency.too_many", "emergency")
 
 
-def _unreviewed(request: Request) -> list[EmergencyEntry]:
-    listed = request.state.scan(EMERGENCY_UNREVIEWED.prefix + request.author, EMERGENCY_UNREVIEWED)
+def _unreviewed(request: Request, since_ms: int = 0) -> list[EmergencyEntry]:
+    """Returns the unreviewed emergencies that the sender's organization opened at `since_ms` or
+    later, up to `EMERGENCIES_MAX` of them."""
+    prefix = EMERGENCY_UNREVIEWED.prefix + request.author
+    after = prefix + since_ms.to_bytes(TIME_BYTES, "big")
+    listed = request.state.scan(prefix, EMERGENCY_UNREVIEWED, after)
     return [_read(request, named.case) for _, named in islice(listed, EMERGENCIES_MAX)]
 
 

@@ -45,6 +45,8 @@ CUT_OFF: Final = frozenset[Code](
 """The reasons for not being ready that keep this node's transactions from being committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown", "votes.sealed", "clock.jumped"}
 """The reasons for not being ready that keep the node from voting on the next block."""
+WRONG_CLOCK: Final = frozenset[Code](("clock.jumped", "clock.differs"))
+"""The reasons for not being ready that make the node reject the timestamps of new blocks."""
 
 BEHIND_S: Final = 2.0
 """How long a node may lack decided blocks before it counts as not ready. Brief lags are normal."""

@@ -11,6 +11,7 @@ import logging
 import logging.handlers
 import os
 import queue
+import select
 import signal
 import threading
 import traceback
@@ -126,7 +127,10 @@ class StderrQueue:
             try:
                 # `sys.stderr` would hold a lock that Python needs in order to exit.
                 while rest:
-                    rest = rest[os.write(_STDERR, rest) :]
+                    try:
+                        rest = rest[os.write(_STDERR, rest) :]
+                    except BlockingIOError:  # The parent process made stderr non-blocking.
+                        select.select((), (_STDERR,), ())
             except OSError:
                 self.dropped += 1
             self._lines.task_done()

@@ -180,13 +180,13 @@ def adds_content(raw: bytes) -> bool:
     malformed, so that admission reports the real error.
 
     A record's new version does not count, because it can restrict the record. Neither does the copy
-    that moves a record away from the wrong patient.
+    that moves a record away from the wrong patient, because each move erases one original.
     """
     try:
-        kinds = {kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions}
+        kinds = [kind_of(each) for each in BODY.decode(SIGNED.decode(raw).body).actions]
     except InvalidMessage:
         return False
-    return SupplyCapture in kinds or (RecordPut in kinds and RecordMove not in kinds)
+    return SupplyCapture in kinds or kinds.count(RecordPut) > kinds.count(RecordMove)
 
 
 def disk_capacity(path: Path, quota_bytes: int) -> tuple[int, int]:

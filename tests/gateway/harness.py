@@ -243,13 +243,18 @@ class Harness:
         self.general: CategoryKey | None = None
 
     def hospital(
-        self, member: str, grant_timeout_s: float = SOON_S, commit_s: float = SOON_S
+        self,
+        member: str,
+        grant_timeout_s: float = SOON_S,
+        commit_s: float = SOON_S,
+        node: Solo | None = None,
     ) -> Hospital:
-        """Opens the gateway of `member`, reusing the files of any previous run."""
+        """Opens the gateway of `member` on `node` or the shared one, reusing any earlier files."""
         staff = self.hospitals.staff[member]
         directory, clock = self.path / member, WallClock(self.clock)
         settings = GatewaySettings(directory / "patients")
-        gateway = open_gateway(directory, staff["service"], self.solo, clock, settings, self.engine)
+        node = node or self.solo
+        gateway = open_gateway(directory, staff["service"], node, clock, settings, self.engine)
         self.gateways.append(gateway)
         reader = AuditedReader(
             gateway.chain,

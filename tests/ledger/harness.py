@@ -173,11 +173,13 @@ class Harness:
         self.state = DictState(dict(genesis_writes(genesis(self.parameters))))
         self.height = 0
         self.timestamp_ms = START_MS
+        self.stands_still = False
         self._nonces = count()
 
     @property
     def next_block(self) -> BlockContext:
-        return BlockContext(self.height + 1, self.timestamp_ms + BLOCK_MS)
+        step_ms = 1 if self.stands_still else BLOCK_MS
+        return BlockContext(self.height + 1, self.timestamp_ms + step_ms, self.stands_still)
 
     def transaction(self, sender: str, *actions: Action, valid_for_ms: int = 60_000) -> Transaction:
         """Builds a transaction that lists exactly the attachments that its actions reference."""

@@ -79,6 +79,8 @@ def test_nearly_full_disk_rejects_only_new_records_and_supply_events() -> None:
     tags = {kind.__struct_config__.tag for kind in RULES}
     assert set(filter(is_rejected, tags)) == {"record.put", "supply.capture"}
     assert {each for each in tags if not is_rejected("record.put", each)} == {"record.move"}
+    assert not is_rejected(*["record.put", "record.move"] * 2)
+    assert is_rejected("record.put", "record.put", "record.move")
 
 
 def test_nearly_full_disk_accepts_only_small_uploads(disk: Disk) -> None:

@@ -1,12 +1,13 @@
 """A gateway's local log drains, whatever the others committed while it was cut off (ADR 0068)."""
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from random import Random
 
 import pytest
 
 from chain.errors import Rejected
 from chain.ownership import owned
+from chain.transaction import BODY, SIGNED
 from client.builder import Provision
 from client.wallets.wallet import Wallet, recipient
 from gateway.core.errors import ReadError
@@ -20,12 +21,13 @@ from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove, Er
 from ledger.schema.consent import AccessEntry
 from ledger.schema.consortium import ParametersChange, ParameterValue, ProposalOpen, ProposalVote
 from tests.gateway.harness import Harness
+from tests.node.api.solo import Solo
 
 TEXT = b'{"resourceType":"AllergyIntolerance"}'
 
 
 class Partition:
-    """Hospital B reads A's emergency summary and its own record, and commits no line until `heal`.
+    """Hospital B reads A's emergency summary and its own record, from an old state until `heal`.
     Each method in `CHANGES` is something that the others can commit in the meantime."""
 
     def __init__(self, harness: Harness, seed: int) -> None:
@@ -41,18 +43,42 @@ class Partition:
         self.allergy = await harness.put(TEXT, summary)
         self.own = await harness.put(TEXT, await harness.open_category(None, harness.b), harness.b)
         await self.open_emergency()
+        await self.cut_off()
         await self.read()
-        assert self.served == 2
+
+    async def cut_off(self) -> None:
+        """Moves B's gateway to a node that has the blocks so far, and receives no later ones."""
+        harness, others = self.harness, self.harness.solo
+        self.island = Solo(others.consortium, harness.path / "hospital-b", harness.clock)
+        for height in range(1, harness.a.chain.tip().height + 1):
+            block = others.store.block(height)
+            assert block is not None
+            for raw in block.transactions:
+                named = BODY.decode(SIGNED.decode(raw).body).attachments
+                await self.island.submit(raw, [others.attachments.read(it.hash) for it in named])
+            self.island.commit()
+        self.island.is_ready = False
+        self.move_gateway(self.island)
+        assert harness.b.chain.tip() == harness.a.chain.tip()
+
+    def move_gateway(self, node: Solo) -> None:
+        self.harness.b.gateway.close()
+        self.harness.b = self.harness.hospital("hospital-b", node=node)
 
     async def read(self) -> None:
-        self.harness.solo.is_ready = False
+        """Reads both records. Only the end of the emergency, by B's own clock, stops a read."""
+        hospital = self.harness.b
+        age_ms = self.harness.clock.now_ms - hospital.chain.tip().timestamp_ms
+        is_open = age_ms < hospital.chain.parameters().emergency_ms
         for record in (self.allergy, self.own):
-            with suppress(ReadError):
-                await self.harness.b.reader.open(self.harness.b.requester("ETREAT"), [record])
+            with nullcontext() if is_open or record == self.own else pytest.raises(ReadError):
+                await hospital.reader.open(hospital.requester("ETREAT"), [record])
                 self.served += 1
-        self.harness.solo.is_ready = True
+        assert hospital.local_log.waiting == self.served
 
     async def heal(self) -> list[AccessEntry]:
+        self.move_gateway(self.harness.solo)
+        self.island.close()
         hospital = self.harness.b
         await DeferredAccesses(hospital.chain, hospital.local_log).commit_all()
         assert hospital.local_log.waiting == 0
@@ -106,7 +132,7 @@ class Partition:
         for staff in self.harness.hospitals.staff.values():
             with suppress(Rejected):  # The proposal may have passed already.
                 await self.commit(staff["administrator"], ProposalVote(proposal, "for", ()))
-        assert self.harness.b.chain.parameters().actions_max == 64
+        assert self.harness.a.chain.parameters().actions_max == 64
 
     async def wait(self) -> None:
         self.harness.clock.now_s += self.random.choice([1, 3_600, 86_400])
@@ -118,6 +144,7 @@ async def test_read_of_a_record_that_was_restricted_meanwhile_is_flagged(harness
     partition = Partition(harness, 0)
     await partition.begin()
     await partition.restrict()
+    await partition.read()
     flags = {each.records: each.flagged for each in await partition.heal()}
     assert flags == {(partition.allergy,): True, (partition.own,): False}
 

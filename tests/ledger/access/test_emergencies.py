@@ -7,7 +7,13 @@ from chain.block import OK, Result
 from chain.types import DAY_MS, HOUR_MS
 from ledger.access import emergencies
 from ledger.access import patient_queries as queries
-from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
+from ledger.schema.care import (
+    EMERGENCIES_MAX,
+    EMERGENCY,
+    EMERGENCY_SURGE,
+    EmergencyClose,
+    EmergencyReview,
+)
 from ledger.schema.identity import KeyRotate, PrincipalEnroll
 from tests.ledger.consent_harness import (
     ANNA,
@@ -259,6 +265,17 @@ def test_emergency_records_the_recent_count(harness: Harness) -> None:
         counted.append(entry.recent)
         harness.pass_time(HOUR_MS // 2 - 1_000)
     assert counted == [1, 2, 2]
+
+
+def test_old_cases_do_not_hide_a_surge_while_time_stands_still(harness: Harness) -> None:
+    harness.stands_still = True
+    assert set(open_many(harness, "doctor-b", EMERGENCIES_MAX)) == {"ok"}
+    harness.pass_time(DAY_MS)
+    open_many(harness, "doctor-b", EMERGENCY_SURGE - 1)
+    assert harness.submit("doctor-b", emergency("crash")) == OK
+    entry = queries.emergency(harness.state, CRASH)
+    assert entry is not None
+    assert entry.recent == EMERGENCY_SURGE
 
 
 def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> None:

@@ -79,3 +79,28 @@ def test_validators_abstain_after_a_jump_until_a_correction_or_restart(is_right:
         simulation.advance(5)
         fresh = simulation.submit("a", by_node_clock=True)
         simulation.until(lambda: fresh.state == "acknowledged", within_s=60)
+
+
+@pytest.mark.parametrize(
+    ("started_ms", "now_ms"), [(0, 2 * HOUR_MS), (-2 * HOUR_MS, 0), (HOUR_MS, HOUR_MS)]
+)
+def test_all_nodes_warn_of_a_validator_that_its_clock_keeps_from_voting(
+    started_ms: int, now_ms: int
+) -> None:
+    with Simulation() as simulation:
+
+        def named_after_restart(started_ms: int, now_ms: int) -> list[str]:
+            simulation.crash("d")
+            simulation.shift_clock("d", started_ms)
+            simulation.restart("d")
+            simulation.advance(1)
+            simulation.shift_clock("d", now_ms)
+            simulation.advance(8)
+            nodes = [it.process.node for it in simulation.machines.values() if it.process]
+            causes = [it.cause for node in nodes for it in node.health.quorum_warnings()]
+            return [each.partition("not voting: ")[2] for each in causes]
+
+        simulation.start()
+        simulation.advance(1)
+        assert named_after_restart(started_ms, now_ms) == ["d"] * 4
+        assert named_after_restart(0, 0) == []

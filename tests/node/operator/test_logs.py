@@ -114,15 +114,20 @@ def test_logs_can_go_to_stderr(capfd: pytest.CaptureFixture[str], tmp_path: Path
     assert not list(tmp_path.iterdir())
 
 
-def test_each_line_for_a_stuck_pipe_is_written_later_or_counted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("blocks", [True, False])
+def test_each_line_for_a_stuck_pipe_is_written_later_or_counted(
+    tmp_path: Path, blocks: bool
+) -> None:
     configure(NodeConfig(), tmp_path)
     stderr, (reader, writer) = os.dup(2), os.pipe()
+    os.set_blocking(writer, blocks)
     before, count = stderr_queue().dropped, 2 * WAITING_LINES_MAX
     with os.fdopen(reader) as pipe:
         os.dup2(writer, 2)
         try:
             for number in range(count):
                 logging.getLogger("medlock").error("%d", number)
+            assert not stderr_queue().drain(0.1)
             dropped = stderr_queue().dropped - before
             numbers = [int(json.loads(pipe.readline())["event"]) for _ in range(count - dropped)]
             assert stderr_queue().drain(TIMEOUT_S)
@@ -131,5 +136,5 @@ def test_each_line_for_a_stuck_pipe_is_written_later_or_counted(tmp_path: Path) 
             os.close(stderr)
             os.close(writer)
         assert not pipe.read()
-    assert dropped > 0
+    assert 0 < dropped <= count - WAITING_LINES_MAX
     assert numbers == sorted(set(numbers))
