@@ -379,6 +379,22 @@ async def test_time_in_the_future_does_not_make_later_messages_late(ward: Ward) 
     assert await values(ward) == ["5"]
 
 
+@pytest.mark.parametrize("is_edited", [False, True])
+async def test_messages_are_not_late_after_fast_clocks_are_corrected(
+    ward: Ward, is_edited: bool
+) -> None:
+    clock, jump_s = ward.harness.clock, 3_650 * 86_400
+    clock.now_s += jump_s
+    await ward.accept(oru(1, pid(), "O1", K="1").replace(b"|20230301", b"|20330301"))
+    clock.now_s -= jump_s
+    if is_edited:
+        (found,) = (await ward.harness.a.get("/Observation", who="service")).resources
+        edited = found | {"note": [{"text": "seen"}]}
+        assert (await ward.harness.a.put(f"/Observation/{found['id']}", edited)).status == 200
+    await ward.accept(oru(2, pid(), "O1", K="2"))
+    assert await values(ward) == ["2"]
+
+
 @pytest.mark.long
 async def test_moved_visit_belongs_to_the_other_person(ward: Ward) -> None:
     await ward.accept(adt("A01", 1, pid(), "V1"))
