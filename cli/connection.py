@@ -3,7 +3,6 @@
 import asyncio
 import functools
 import os
-import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument, NoTestnet, OperatorError
 from node.operator.keys import ADMINISTRATOR_WALLET, SERVICE_WALLET, check_wallet_file
+from node.operator.own_certificate import OwnCertificate
 from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, Testnet, is_testnet, load_testnet
 
 TIMEOUT_S_DEFAULT: Final = 30.0
@@ -66,7 +66,7 @@ class Address:
     """The URL of a node's API, with its TLS settings and timeout."""
 
     base: str
-    tls: ssl.SSLContext | aiohttp.Fingerprint | None
+    tls: aiohttp.Fingerprint | None
     timeout_s: float
     public_url: str | None = None
     """The node's public URL, if not the one used to connect. Sign-in assertions must name it."""
@@ -350,7 +350,7 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
             own = own_address(directory, config, options.timeout_s)
             if own.base == options.api:
                 return own
-        return Address(options.api, _trust(config), options.timeout_s)
+        return Address(options.api, None, options.timeout_s)
     assert directory is not None, "a node directory is required if no API address is given"
     if not directory.has_node():
         raise InvalidArgument(
@@ -369,22 +369,8 @@ def own_address(directory: Directory, config: NodeConfig, timeout_s: float) -> A
     """Returns the address of the node in `directory`, which need not be running yet."""
     running = directory.running()
     base = running.api if running and running.api else base_url(config)
-    tls = _OwnCertificate(directory) if base.startswith("https:") else None
+    tls = OwnCertificate(directory) if base.startswith("https:") else None
     return Address(base, tls, timeout_s, config.api_public_url)
-
-
-class _OwnCertificate(aiohttp.Fingerprint):
-    """Accepts only the certificate that a directory's node has loaded, whatever its names, issuer
-    and dates. Each connection looks it up, because the node may start or reload meanwhile."""
-
-    def __init__(self, directory: Directory) -> None:
-        super().__init__(bytes(32))  # This matches no certificate.
-        self._directory = directory
-
-    def check(self, transport: asyncio.Transport) -> None:
-        running = self._directory.running()
-        loaded = bytes.fromhex(running.fingerprint) if running else b""
-        aiohttp.Fingerprint(loaded or self.fingerprint).check(transport)
 
 
 def base_url(config: NodeConfig) -> str:
@@ -392,13 +378,3 @@ def base_url(config: NodeConfig) -> str:
     scheme = "https" if config.api_tls_certificate else "http"
     host, _, port = config.api_listen.rpartition(":")
     return f"{scheme}://{_LOOPBACK_FOR.get(host, host)}:{port}"
-
-
-def _trust(config: NodeConfig) -> ssl.SSLContext | None:
-    """Returns a TLS context that trusts the API certificate in a node's `config` and the system's
-    certificate authorities. Returns None if no certificate is configured."""
-    if config.api_tls_certificate is None:
-        return None
-    context = ssl.create_default_context(cafile=str(config.api_tls_certificate))
-    context.load_default_certs()
-    return context

@@ -309,6 +309,14 @@ class Transport:
                     return await _read_response(
                         response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                     )
+        except aiohttp.ClientConnectorCertificateError as error:
+            reason = getattr(error.certificate_error, "verify_message", "verification failed")
+            raise ApiError(
+                "api.tls",
+                f"the node's certificate is not trusted ({reason})",
+                "use a host name that is in the certificate, and set SSL_CERT_FILE to the root of "
+                "a private authority; the node must send a current certificate with its chain",
+            ) from None
         except (aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch):
             raise ApiError(
                 "api.tls",
@@ -399,8 +407,8 @@ class Transport:
                 "api.other_address",
                 "the node accepts sign-ins only at a different address",
                 (
-                    "use the node's public address; behind a reverse proxy, its operator must set "
-                    "api.public_url"
+                    "use the node's public address; behind a reverse proxy or with a wildcard "
+                    "certificate, its operator must set api.public_url"
                 ),
             )
         return endpoint

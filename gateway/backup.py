@@ -68,7 +68,7 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     may be running. Raises `OperatorError` if its keys or database cannot be read."""
     root, files, entries = directory.path, key_files(directory), {}
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
-    paths += [each for each in configured_files(config) if is_inside(each, directory)]
+    paths += [each for each in configured_files(directory, config) if is_inside(each, directory)]
     # The configuration is last, so that an interrupted restore leaves no node that could start.
     for path in filter(Path.is_file, (*paths, directory.config_path)):
         files[os.path.relpath(path, root)] = path.read_bytes()
@@ -80,10 +80,13 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     return Backup(time_ms, files, directory.passphrase(config), entries)
 
 
-def configured_files(config: NodeConfig) -> list[Path]:
-    """Returns the existing files whose paths are in `config`, such as the API's TLS certificate."""
-    values = (getattr(config, name) for name in SETTINGS)
-    return [each for each in values if isinstance(each, Path) and each.is_file()]
+def configured_files(directory: Directory, config: NodeConfig) -> list[Path]:
+    """Returns the files that `config` names, such as TLS certificates. They need not exist."""
+    folders = {"gateway_patient_wallets"}
+    values = [getattr(config, name) for name in SETTINGS if name not in folders]
+    senders = config.hl7v2_senders.values()
+    values += [directory.path / each.certificate for each in senders if each.certificate]
+    return [each for each in values if isinstance(each, Path)]
 
 
 def is_inside(path: Path, directory: Directory) -> bool:

@@ -165,7 +165,7 @@ def _create_directory(
 def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
     made: dict[str, object] = {
         "development": True,
-        "api.listen": node.api.removeprefix("http://"),
+        "api.listen": node.api.partition("://")[2],
         "p2p.listen": node.p2p,
         "p2p.dial_cap_s": DIAL_CAP_S,
         "p2p.latency_ms": settings.latency_ms,

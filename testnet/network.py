@@ -28,6 +28,7 @@ from node.operator.errors import (
     NoTestnet,
     OperatorError,
 )
+from node.operator.own_certificate import OwnCertificate
 from testnet.processes import (
     console_tail,
     kill,
@@ -153,7 +154,9 @@ async def await_ready(
             for name, process in started.items():
                 if process.poll() is not None:
                     raise _start_failure(testnet, name, process.returncode)
-            ready = await asyncio.gather(*(_is_ready(session, node) for node in testnet.nodes))
+            ready = await asyncio.gather(
+                *(_is_ready(session, testnet, node.name) for node in testnet.nodes)
+            )
             progress(sum(ready))
             if all(ready):
                 return
@@ -231,21 +234,35 @@ async def operating(
     """Yields a connection to the API of node `name`, signed in with `wallet` or, by default, as the
     service of that node's organization. `deadline_s` limits each request, including retries."""
     wallet = wallet or testnet.directory(name).load_wallet(NodeConfig())
+    base, tls = node_api(testnet, name)
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(
-            testnet.node(name).api,
+            base,
             session,
             (wallet.principal, wallet.signing_key),
             RetryPolicy(deadline_s=deadline_s, attempt_s=deadline_s),
+            tls=tls,
         )
 
 
-async def _is_ready(session: aiohttp.ClientSession, node: TestnetNode) -> bool:
+def node_api(testnet: Testnet, name: str) -> tuple[str, OwnCertificate | None]:
+    """Returns a node's URL and its certificate, if any. A running node's own URL takes precedence,
+    because its settings may have changed since the network was created."""
+    directory = testnet.directory(name)
+    running = directory.running()
+    base = running.api if running and running.api else testnet.node(name).api
+    return base, OwnCertificate(directory) if base.startswith("https:") else None
+
+
+async def _is_ready(session: aiohttp.ClientSession, testnet: Testnet, name: str) -> bool:
     """Returns whether a node has finished starting. It may still report problems that waiting would
     not solve, such as clock skew."""
+    base, tls = node_api(testnet, name)
     try:
         async with session.get(
-            f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S)
+            f"{base}/readyz",
+            ssl=tls or True,
+            timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
         ) as response:
             if response.status != HTTPStatus.SERVICE_UNAVAILABLE:
                 return response.status == HTTPStatus.OK

@@ -33,5 +33,10 @@ def test_tests_use_only_seeded_randomness() -> None:
     assert not matching_tests(UNSEEDED), "use tests.support.randomness instead"
 
 
+def test_runbooks_are_played_with_certificates() -> None:
+    without = re.compile(r"\A(?=.*\brunbook\()(?!.*\bRunbookShell\()", re.DOTALL)
+    assert not matching_tests(without), "use tests.network.transcript.RunbookShell"
+
+
 def test_no_test_module_is_imported() -> None:
     assert not matching_tests(TEST_IMPORT), "move the shared code into a helper module"

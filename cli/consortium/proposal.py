@@ -14,6 +14,7 @@ from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.readiness import SignedReadiness, check_readiness
 from cli.arguments import EXISTING_FILE, hex_id
+from cli.connection import Address
 from cli.error_mapping import explain
 from cli.options import entry_document
 from cli.output import column_table, lines, one_line, print_document, print_list, print_progress
@@ -39,6 +40,7 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.fields import Side
 from node.operator.errors import MalformedFile
+from testnet.network import node_api
 
 READINESS_BYTES_MAX: Final = 65_536
 FETCH_S_MAX: Final = 5.0
@@ -284,23 +286,22 @@ async def _fetch_statements(
     Nodes that are unreachable or not ready are reported and skipped, because the ledger decides
     whether the remaining statements are enough.
     """
-    if not nodes:
-        network = session.endpoint.testnet
-        known = network.nodes if network is not None else ()
-        own = session.endpoint.address.base
-        nodes = [each.api for each in known if each.org in required_keys] or [own]
-    responses = await asyncio.gather(*(_fetch_from(session, base) for base in nodes))
+    own, network = session.endpoint.address, session.endpoint.testnet
+    addresses = [own.elsewhere(base) for base in nodes]
+    if not nodes and network is not None:
+        names = (each.name for each in network.nodes if each.org in required_keys)
+        addresses = [Address(*node_api(network, name), own.timeout_s) for name in names]
+    responses = await asyncio.gather(*(_fetch_from(session, each) for each in addresses or [own]))
     return [each for response in responses for each in response]
 
 
-async def _fetch_from(session: Session, base: str) -> tuple[SignedReadiness, ...]:
-    address = session.endpoint.address.elsewhere(base)
+async def _fetch_from(session: Session, address: Address) -> tuple[SignedReadiness, ...]:
     limited = dataclasses.replace(address, timeout_s=min(address.timeout_s, FETCH_S_MAX))
     try:
         async with limited.connect(session.wallet) as (api, _):
             return (await api.get(endpoints.READINESS)).readiness
     except ClientError as error:
-        print_progress(f"no readiness statement from {base}: {explain(error).cause}")
+        print_progress(f"no readiness statement from {address.base}: {explain(error).cause}")
         return ()
 
 

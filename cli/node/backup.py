@@ -65,7 +65,7 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
     record_backup(directory, made.time_ms, made.files)
-    for each in backups.configured_files(config):
+    for each in backups.configured_files(directory, config):
         if each != config.keys_passphrase_file and not backups.is_inside(each, directory):
             print_progress(f"Warning: {each} is outside {path}, so the backup does not have it.")
     _print(made, f"Next: copy {file} to another machine, and keep its passphrase elsewhere.")
@@ -129,6 +129,9 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             )
     else:
         config = backups.restore_files(directory, found)
+        for each in backups.configured_files(directory, config):
+            if not os.access(each, os.R_OK):
+                print_progress(f"Warning: {each} is missing or unreadable, and the node needs it.")
     with directory.lock(""):
         try:
             if any(found.entries.values()):

@@ -9,7 +9,7 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -23,6 +23,8 @@ from client.transport import Request, RetryPolicy
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
 from node.operator.directory import Directory
 from testnet.creation import Settings, make_testnet
+from testnet.state import load_testnet, save_testnet
+from tests.network.tls import secure, trust
 from tests.support import zygote
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until, until
@@ -65,7 +67,7 @@ def medlock(
     *arguments: object, exit_code: int = 0, environ: dict[str, str] | None = None
 ) -> CommandResult:
     """Runs a `medlock` command in a fork of the zygote, and checks its exit code."""
-    output = run([str(zygote.program()), *map(str, arguments)], environ)
+    output = run([str(zygote.program()), *map(str, arguments)], trust() | (environ or {}))
     assert output.exit_code == exit_code, (
         f"{arguments} exited with {output.exit_code}: {output.err}"
     )
@@ -85,6 +87,12 @@ class Testnet:
     def make(self) -> None:
         """Creates the node directories without starting the nodes."""
         make_testnet(self.path, Settings(len(self.names)))
+
+    def secure(self) -> None:
+        """Gives every node a certificate, which it uses from its next start."""
+        state = load_testnet(self.path)
+        nodes = tuple(replace(each, api=secure(self.path / each.name)) for each in state.nodes)
+        save_testnet(replace(state, nodes=nodes))
 
     def up(self, *options: str) -> Any:
         """Starts the nodes that are not running, and waits until all are at the same block."""
@@ -257,9 +265,14 @@ class Testnet:
 
 
 @contextmanager
-def running(path: Path, *options: str, names: tuple[str, ...] = NODES) -> Iterator[Testnet]:
+def running(
+    path: Path, *options: str, names: tuple[str, ...] = NODES, tls: bool = False
+) -> Iterator[Testnet]:
     """Starts a network in `path` with `options` for `testnet up`, and stops it afterward."""
     network = Testnet(path, names)
+    if tls:
+        network.make()
+        network.secure()
     network.up(*options)
     try:
         yield network

@@ -1,15 +1,14 @@
 """Changes the settings of one node of a test network, as its operator would."""
 
 import sys
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from node.operator.directory import Directory
-from node.operator.tomlfile import node_toml
 from testnet.processes import CONSOLE
 from tests.network.harness import Testnet, medlock, run
+from tests.support.settings import write
 from tests.support.waiting import until
 from tests.support.zygote import Fork
 
@@ -29,18 +28,6 @@ def reconfigured(network: Testnet, table: str = "", lines: str = "") -> Iterator
     finally:
         directory.config_path.write_text(before)
         restart(directory)
-
-
-def write(directory: Directory, table: str, lines: str) -> None:
-    """Writes `lines` into a table of node.toml, replacing existing values of the same keys."""
-    tables = tomllib.loads(directory.config_path.read_text())
-    tables.setdefault(table, {}).update(tomllib.loads(lines))
-    flat = {
-        f"{name}.{key}" if isinstance(value, dict) else name: each
-        for name, value in tables.items()
-        for key, each in (value.items() if isinstance(value, dict) else ((name, value),))
-    }
-    directory.config_path.write_text(node_toml(flat))
 
 
 def restart(directory: Directory, *, forked: bool = True) -> None:

@@ -183,7 +183,7 @@ def test_the_tutorial_works_with_the_installed_wheel(
     program = zygote.installed_program(installed.programs / "medlock")
     # The `printed` fixture starts nodes in new interpreters. After this first use, they are forks.
     installed.run(program, "testnet", "--help")
-    with document_shell(blocks, tmp_path, program) as shell:
+    with document_shell(blocks, tmp_path, program, tls=False) as shell:
         assert shell.run("command -v medlock").strip() == str(program)
         for block in blocks[1:-1]:
             shell.check(block)

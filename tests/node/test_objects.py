@@ -35,7 +35,7 @@ from storage.protocols import Position
 from tests.gateway.http.harness import patient
 from tests.network.gateways import A, Gateways
 from tests.network.harness import NODES, Testnet, medlock
-from tests.network.reconfigured import AT, log, restart, write
+from tests.network.reconfigured import AT, log, restart
 from tests.node.cluster import NAMES, cluster, hash_of
 from tests.support.object_store import (
     ACCESS_KEY,
@@ -47,6 +47,7 @@ from tests.support.object_store import (
     write_credentials,
 )
 from tests.support.randomness import random_bytes
+from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = NEEDS_SERVER

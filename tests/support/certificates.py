@@ -36,7 +36,10 @@ def certificate_for(
         x509.IPAddress(ip_address(name)) if name[0].isdigit() else x509.DNSName(name)
         for name in names
     ]
-    certificate = (
+    # Python 3.13 and later reject a chain without key usages and key identifiers.
+    usage = x509.KeyUsage(True, False, False, False, False, owner != "node", False, False, False)
+    signer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
+    builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(signer_name)
@@ -44,10 +47,14 @@ def certificate_for(
         .serial_number(1)
         .not_valid_before(now + dt.timedelta(days=days[0]))
         .not_valid_after(now + dt.timedelta(days=days[1]))
-        .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
         .add_extension(x509.BasicConstraints(owner != "node", None), critical=True)
-        .sign(signer, hashes.SHA256())
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(signer_id, critical=False)
     )
+    if names:
+        builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
+    certificate = builder.sign(signer, hashes.SHA256())
     files = TlsFiles(directory / "api.pem", directory / "api.key")
     files.certificate.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
     files.key.write_bytes(

@@ -83,7 +83,7 @@ def installed_program(real: Path) -> Path:
 
     The first use of each top-level command runs `real` itself, to test what that command imports.
     """
-    folder = _temporary_folder()
+    folder = temporary_folder()
     (folder / "tests").symlink_to(ROOT / "tests")  # The rest of the checkout must stay hidden.
     environ = {name: text for name, text in os.environ.items() if not name.startswith("PYTHON")}
     forked = _start_servers(real.with_name("python"), folder, environ, "medlock.", "")
@@ -98,7 +98,7 @@ def launcher(script: Path) -> str:
 
 def _start_servers(python: Path, cwd: Path, environ: dict[str, str], *arguments: str) -> Path:
     """Starts one server per hash seed, and returns the program that sends commands to them."""
-    folder = _temporary_folder()
+    folder = temporary_folder()
     # One at a time, so that only the first has to compile the modules.
     for seed in HASH_SEEDS:
         server = subprocess.Popen(
@@ -115,7 +115,8 @@ def _start_servers(python: Path, cwd: Path, environ: dict[str, str], *arguments:
     return _write_program(folder, text)
 
 
-def _temporary_folder() -> Path:
+def temporary_folder() -> Path:
+    """Returns a new folder that is deleted when this process exits."""
     folder = Path(tempfile.mkdtemp(prefix="medlock-zygote-"))
     atexit.register(shutil.rmtree, folder)
     return folder
@@ -289,8 +290,12 @@ def _run(caller: socket.socket, main: Callable[[list[str]], object]) -> NoReturn
             os.dup2(descriptor, stream)
             os.close(descriptor)
         os.chdir(folder)
+        authorities = os.environ.get("SSL_CERT_FILE")
         os.environ.clear()
         os.environ.update(environment)
+        if os.environ.get("SSL_CERT_FILE") != authorities:  # aiohttp reads it only on import.
+            connector: Any = sys.modules["aiohttp.connector"]
+            connector._SSL_CONTEXT_VERIFIED = connector._make_ssl_context(verified=True)
         time.tzset()
         sys.argv = ["medlock", *arguments]
         if PRELUDE in os.environ:

@@ -255,6 +255,14 @@ def load_certificate(tls: TlsFiles) -> Certificate:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(["http/1.1"])
+    for path in (tls.certificate, tls.key):
+        try:
+            path.open("rb").close()  # OpenSSL would not say which file it cannot read.
+        except OSError as error:
+            raise InvalidSetting(
+                f"cannot read {path}: {error.strerror}",
+                fix="make the files in api.tls_certificate and api.tls_key readable by the node",
+            ) from None
     try:
         context.load_cert_chain(tls.certificate, tls.key)
         leaf = x509.load_pem_x509_certificate(tls.certificate.read_bytes())
@@ -265,7 +273,8 @@ def load_certificate(tls: TlsFiles) -> Certificate:
         ) from None
     _check_dates(leaf)
     fingerprint = leaf.fingerprint(SHA256()).hex()
-    return Certificate(context, _names(leaf), leaf.not_valid_after_utc.timestamp(), fingerprint)
+    names = _names(leaf) or _LOOPBACK_NAMES  # Even the node's own commands sign in at some name.
+    return Certificate(context, names, leaf.not_valid_after_utc.timestamp(), fingerprint)
 
 
 def _check_dates(certificate: x509.Certificate) -> None:

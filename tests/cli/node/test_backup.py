@@ -103,6 +103,30 @@ def test_restore_brings_back_everything_but_votes_and_patient_data(medlock: Term
         assert all_rows(vault) == []
 
 
+def test_each_certificate_is_restored_or_reported_missing(medlock: Terminal) -> None:
+    lost = [secret(name, "canary").resolve() for name in ("api.pem", "api.key", "lab.pem")]
+    (NODE / "ward.pem").write_text("ward")
+    numbers = 'numbers = { HOSP = "urn:mrn" }'
+    configure(
+        NODE,
+        f"""api = {{ tls_certificate = "{lost[0]}", tls_key = "{lost[1]}" }}
+        gateway.patient_systems = ["urn:mrn"]
+        hl7v2.senders.lab = {{ certificate = "{lost[2]}", {numbers} }}
+        hl7v2.senders.ward = {{ certificate = "ward.pem", {numbers} }}""",
+    )
+    options = ("second", "--passphrase-file", "passphrase", "--dir")
+    created = medlock.run("backup", "create", *options, NODE)
+    for each in lost:
+        each.unlink()
+    restored = medlock.run("backup", "restore", *options, NEW)
+    assert (created.code, restored.code) == (0, 0)
+    assert (NEW / "ward.pem").read_text() == "ward"
+    for each in lost:
+        assert f"{each} is outside" in created.err
+        assert f"{each} is missing" in restored.err
+    assert "ward.pem" not in created.err + restored.err
+
+
 def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -> None:
     restore = ("restore", FILE, "--gateway-only", "--dir")
     shutil.rmtree(NODE / "gateway")

@@ -155,6 +155,29 @@ async def test_rejected_user_loses_access_at_every_node_within_five_minutes(
         await write()
 
 
+async def test_at_a_cut_off_hospital_a_user_reads_until_the_lease_ends(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    liz, _ = await harness.liz()
+    chart = f"/fhir/R4/Observation?patient={liz.hex()}"
+    leaving, late = Browser(harness, provider), Browser(harness, provider)
+    await browser.sign_in()
+    await leaving.sign_in()
+    harness.a.solo.is_ready = False
+    assert (await late.finish(), await late.renew()) == ("ok", "network.no_quorum")
+    assert (await leaving.post("end", session=leaving.session)).status == 503
+    assert await leaving.get(harness.a, chart) == 200
+    harness.a.tokens.clear()
+    harness.clock.now_s += 260
+    assert await browser.renew() == "network.no_quorum"
+    assert await browser.get(harness.a, chart) == 200
+    harness.clock.now_s += 20
+    assert await browser.get(harness.a, chart) == 401
+    harness.a.solo.is_ready = True
+    assert await browser.renew() == "ok"
+    assert await browser.get(harness.a, chart) == 200
+
+
 @pytest.mark.parametrize("refreshed", [{}, {"id_token": None}])
 @pytest.mark.threads
 async def test_concurrent_requests_renew_a_lease_once(

@@ -25,6 +25,7 @@ from testnet import creation
 from testnet.plan import plan_members
 from tests.ledger.harness import ENCRYPTION, key
 from tests.network.harness import NODES, CommandResult, Testnet, in_half_an_hour_ms, run
+from tests.network.tls import trust
 from tests.support import zygote
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
@@ -47,6 +48,7 @@ class Consortium:
         four = tuple(each for each in plan_members(4) if each.with_node)
         with patch.object(creation, "plan_members", return_value=four):
             self.testnet.make()
+        self.testnet.secure()
         self.genesis = self.testnet.path / "genesis.json"
         self.paths = {name: self.testnet.path / name for name in NODES} | {NEW: path / NEW}
         self.bases = {name: self.testnet.base(name) for name in NODES}
@@ -101,7 +103,7 @@ class Consortium:
         self, *arguments: object, version: str = OLD_VERSION, exit_code: int = 0
     ) -> CommandResult:
         command = [str(zygote.program(version)), *map(str, arguments)]
-        output = await asyncio.to_thread(run, command)
+        output = await asyncio.to_thread(run, command, trust())
         assert output.exit_code == exit_code, (
             f"{arguments} exited with {output.exit_code}: {output.err}"
         )

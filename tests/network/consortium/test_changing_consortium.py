@@ -36,6 +36,7 @@ from tests.network.consortium.harness import (
     enrollment,
 )
 from tests.network.harness import NODES
+from tests.network.tls import secure
 from tests.support.next_version import BulletinPost
 from tests.support.waiting import async_until
 
@@ -94,11 +95,11 @@ async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
     record = put.document["records"][-1]
 
     api_at, p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
-    consortium.bases[NEW] = f"http://{api_at}"
     await consortium.medlock(
         *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis, "--dir", path),
         *("--api-listen", api_at, "--p2p-listen", p2p_at),
     )
+    consortium.bases[NEW] = secure(path)
     consortium.start(NEW)
     (waiting,) = (await async_until(lambda: consortium.status(NEW)))["reasons"]
     assert waiting["code"] == "member.not_admitted"

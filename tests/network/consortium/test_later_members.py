@@ -10,6 +10,7 @@ import pytest
 
 from testnet.plan import free_ports
 from tests.cli.terminal import Terminal, forget_settings
+from tests.network.tls import secure
 from tests.support.zygote import Fork
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -30,8 +31,8 @@ class Machine:
     def init_node(self, options: str) -> tuple[str, str]:
         """Initializes a node, and returns its API URL and its peer address."""
         api, p2p = (f"127.0.0.1:{port}" for port in free_ports(2))
-        self.ok(f"init {options} --api-listen {api} --p2p-listen {p2p}")
-        return f"http://{api}", p2p
+        made = self.ok(f"init {options} --api-listen {api} --p2p-listen {p2p}")
+        return secure(Path(made["dir"])), p2p
 
     def start(self, name: str) -> None:
         self.nodes[name] = Fork(("run", "--dir", Path(name).resolve(), "--log-target", "file"))

@@ -18,6 +18,7 @@ from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
 from testnet.plan import free_ports
 from tests.network.harness import Testnet, in_half_an_hour_ms, load, medlock, running
+from tests.network.tls import secure
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 from tests.support.zygote import Fork
@@ -39,7 +40,7 @@ class Newcomer:
         self.network = network
         self.path = network.path / NEW
         self.api_at, self.p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
-        self.base = f"http://{self.api_at}"
+        self.base = ""
         self._process: Fork | None = None
 
     def start(self) -> None:
@@ -72,7 +73,7 @@ class Newcomer:
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    with running(tmp_path_factory.mktemp("membership") / "testnet") as made:
+    with running(tmp_path_factory.mktemp("membership") / "testnet", tls=True) as made:
         yield made
 
 
@@ -140,6 +141,7 @@ async def test_a_member_creates_and_announces_a_node_that_then_follows_the_chain
     genesis = network.path / "genesis.json"
     listening = ("--api-listen", newcomer.api_at, "--p2p-listen", newcomer.p2p_at)
     medlock("init", "--org", NEW, "--genesis", genesis, "--dir", newcomer.path, *listening)
+    newcomer.base = secure(newcomer.path)
     newcomer.start()
     await async_until(lambda: newcomer.has_reached(0, "observing"))
     unannounced = "the node of pharmacy has not been announced with this key"

@@ -12,6 +12,7 @@ from testnet.plan import free_ports
 from tests.ledger.governance_harness import suspension
 from tests.network.consortium.harness import MANUFACTURER, OLD_VERSION, WHOLESALER, A, B, Consortium
 from tests.network.harness import NODES
+from tests.network.tls import secure
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 SAMPLE = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "patient.json"
@@ -51,7 +52,7 @@ async def test_restored_member_reads_its_old_records_and_the_thief_is_locked_out
         async with consortium.api(B, A) as api:
             await api.members()
 
-    consortium.paths["restored"], consortium.bases["restored"] = new, f"http://{api_at}"
+    consortium.paths["restored"], consortium.bases["restored"] = new, secure(new)
     consortium.start("restored")
     await consortium.wait_until_ready("restored")
     assert (await consortium.run_as("restored", "record", "get", record))["resourceType"]

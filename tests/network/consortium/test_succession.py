@@ -23,7 +23,7 @@ VOTERS = (B, "manufacturer", "regulator", "wholesaler")
 
 @pytest.fixture
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
-    with running(tmp_path_factory.mktemp("succession") / "testnet") as own:
+    with running(tmp_path_factory.mktemp("succession") / "testnet", tls=True) as own:
         yield own
 
 

@@ -15,7 +15,7 @@ from ledger.schema.consortium import (
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.gateway.http.sample_resources import proposed
 from tests.network.gateways import A, B, Gateways
-from tests.network.harness import Testnet
+from tests.network.harness import running
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -23,14 +23,10 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 
 @pytest.fixture(scope="module")
 def gateways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateways]:
-    network = Testnet(tmp_path_factory.mktemp("suspension") / "testnet")
-    network.up()
-    made = Gateways(network)
-    try:
+    with running(tmp_path_factory.mktemp("suspension") / "testnet", tls=True) as network:
+        made = Gateways(network)
         asyncio.run(made.enroll_staff())
         yield made
-    finally:
-        network.down()
 
 
 async def suspended_members(gateways: Gateways) -> list[str]:

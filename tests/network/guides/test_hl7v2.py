@@ -13,9 +13,11 @@ import pytest
 from node.operator.directory import Directory
 from testnet.transcript import Shell, console_blocks
 from tests.network.harness import Testnet, run
-from tests.network.reconfigured import log, restart, write
+from tests.network.reconfigured import log, restart
+from tests.network.tls import authority, secure
 from tests.network.transcript import ROOT, document_shell
 from tests.support.certificates import certificate_for
+from tests.support.settings import write
 from tests.support.waiting import until
 from web.libraries import WEB
 
@@ -33,7 +35,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
     pytest.importorskip("hl7", reason="mllp_send is missing: scripts/test installs it")
     if not (WEB / "node_modules" / "@medplum" / "hl7").is_dir():
         pytest.skip("@medplum/hl7 is missing: scripts/test installs it")
-    with document_shell(BLOCKS, tmp_path_factory.mktemp("hl7v2")) as shell:
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("hl7v2"), tls=False) as shell:
         shell.path += f":{PROGRAMS}"
         yield shell
 
@@ -114,18 +116,16 @@ def test_both_clients_deliver_every_sample(
 def test_over_tls_a_message_gets_no_ack_until_there_is_a_quorum(
     nodes: Testnet, directory: Directory, tmp_path: Path
 ) -> None:
-    address = nodes.nodes()[AT]["mllp"]
-    own = certificate_for(directory.path, "127.0.0.1")
-    own.key.chmod(0o600)
+    address = nodes.nodes()[AT]["mllp"].replace("127.0.0.1", "localhost")
+    secure(directory.path)
     engine = certificate_for(tmp_path, "engine", owner="engine")
     shutil.copy(engine.certificate, directory.path / "engine.pem")
-    write(directory, "api", 'tls_certificate = "api.pem"\ntls_key = "api.key"')
     numbers = f'numbers = {{ HOSP = "urn:example:{AT}:mrn" }}'
     write(directory, "hl7v2", f'senders.engine = {{ certificate = "engine.pem", {numbers} }}')
     restart(directory)
 
     def send(message: bytes) -> list[str]:
-        tls = {"ca": own.certificate, "cert": engine.certificate, "key": engine.key}
+        tls = {"ca": authority().root, "cert": engine.certificate, "key": engine.key}
         return medplum_send(address, tmp_path, [message.replace(b"\n", b"\r")], **tls)
 
     until(lambda: send(ADMISSION) == ["AA"])

@@ -1,7 +1,6 @@
 """A new member follows the runbook for joining from a copy, while the network is under load."""
 
 import asyncio
-import os
 import shutil
 import signal
 from collections.abc import Iterator
@@ -12,7 +11,6 @@ import pytest
 from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import kill
-from testnet.transcript import Shell
 from tests.network.consortium.harness import (
     MANUFACTURER,
     NEW,
@@ -24,8 +22,8 @@ from tests.network.consortium.harness import (
     enrollment,
 )
 from tests.network.harness import NODES
-from tests.network.transcript import runbook
-from tests.support import zygote
+from tests.network.tls import secure
+from tests.network.transcript import RunbookShell, runbook
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
@@ -63,11 +61,11 @@ async def test_imported_node_serves_records_votes_and_is_the_source_of_another_i
     record = put.document["records"][-1]
     await change_validators(consortium, "remove", WHOLESALER, A, B, MANUFACTURER)
     api_at, p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
-    consortium.bases[NEW] = f"http://{api_at}"
     await consortium.medlock(
         *("init", "--org", NEW, "--role", "clinic", "--genesis", consortium.genesis, "--dir", path),
         *("--api-listen", api_at, "--p2p-listen", p2p_at),
     )
+    consortium.bases[NEW] = secure(path)
     opened = await consortium.run_as(B, "consortium", "organization", "admit", path / "card.json")
     await consortium.vote(opened, A, B, MANUFACTURER)
     await consortium.medlock(
@@ -77,7 +75,7 @@ async def test_imported_node_serves_records_votes_and_is_the_source_of_another_i
 
     variables = {"DIR": str(path), "MEMBER_API": consortium.bases[B]}
     variables["MEDLOCK_STORAGE_RESERVE_BYTES"] = "0"
-    shell = Shell(tmp_path, f"{zygote.program().parent}:{os.environ['PATH']}", variables)
+    shell = RunbookShell(tmp_path, variables=variables)
     async with consortium.load():
         for block in runbook("Join from a copy"):
             await asyncio.to_thread(shell.check, block)

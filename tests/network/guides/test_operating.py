@@ -23,7 +23,8 @@ from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop
 from testnet.transcript import Shell, console_blocks
-from tests.network.transcript import NOT_IN_A_CLONE, ROOT
+from tests.network.tls import authority
+from tests.network.transcript import NOT_IN_A_CLONE, ROOT, RunbookShell
 from tests.support import zygote
 from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
@@ -34,8 +35,11 @@ ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 
 
 @dataclass
-class OperatorShell(Shell):
+class OperatorShell(RunbookShell):
     """A shell that keeps its variables and working directory between commands."""
+
+    def __post_init__(self) -> None:
+        """Leaves the system's authorities to pip. Only `medlock` trusts the private one."""
 
     def run(self, command: str) -> str:
         until(self._has_settled)
@@ -50,16 +54,16 @@ class OperatorShell(Shell):
     def _forking(self) -> str:
         """Returns a shell function that forks `medlock`, once the guide has put it on the PATH."""
         real = Shell.run(self, f"source {self.folder / 'shell'}; command -v medlock").strip()
-        return real and f'medlock() {{ {zygote.installed_program(Path(real))} "$@"; }}'
+        trusting = f"SSL_CERT_FILE={authority().root}"
+        return real and f'medlock() {{ {trusting} {zygote.installed_program(Path(real))} "$@"; }}'
 
-    def nodes(self) -> list[Directory]:
-        found = (Directory(each.parent) for each in self.folder.glob("*/*/node.toml"))
-        return [each for each in found if each.running() is not None]
+    def running(self) -> list[Directory]:
+        return [each for each in self.nodes() if each.running() is not None]
 
     def _has_settled(self) -> bool:
         """Returns whether all nodes are connected and at the same height, as a reader finds
         them."""
-        found = [status for each in self.nodes() if (status := asyncio.run(_status(each)))]
+        found = [status for each in self.running() if (status := asyncio.run(_status(each)))]
         return all(
             one["height"] == other["height"] and other["node"] in one["peers"]
             for one, other in permutations(found, 2)
@@ -96,17 +100,17 @@ def shell(tmp_path: Path) -> Iterator[OperatorShell]:
     try:
         yield made
     finally:
-        for directory in made.nodes():
+        for directory in made.running():
             stop(directory)
 
 
 def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) -> None:
     assert "not found" in shell.run("medlock --version")
-    blocks = console_blocks(with_free_ports(GUIDE))
+    blocks = console_blocks(with_free_ports(GUIDE).replace("http://127.0.0.1", "https://localhost"))
     assert len(blocks) > 15
     for block in blocks:
         shell.check(block)
-    assert shell.nodes() == []
+    assert shell.running() == []
 
     assert "FAILED" not in shell.run(
         "cd ../clone/dist && sha256sum --check SHA256SUMS || echo FAILED"

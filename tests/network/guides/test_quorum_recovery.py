@@ -1,9 +1,7 @@
 """Plays the runbook for a lost quorum on real processes."""
 
 import json
-import os
 import shutil
-import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -11,13 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.transcript import Command, Shell
-from tests.network.reconfigured import write
-from tests.network.transcript import ROOT, runbook
-from tests.support import zygote
-from tests.support.certificates import Authority
+from tests.network.transcript import RunbookShell, runbook
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -31,8 +25,7 @@ A, B = SURVIVORS
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[Shell]:
-    path = f"{zygote.program().parent}:{os.environ['PATH']}"
-    made = Shell(tmp_path, path, {"MEDLOCK_STORAGE_RESERVE_BYTES": "0"})
+    made = RunbookShell(tmp_path, variables={"MEDLOCK_STORAGE_RESERVE_BYTES": "0"})
     yield made
     for org in (*SURVIVORS, *GONE, *NEW):
         made.run(f"medlock stop --dir {org}")
@@ -40,9 +33,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 def medlock(shell: Shell, command: str) -> Any:
     """Runs a command that must succeed, and returns its JSON output."""
-    # A fork of the zygote has already loaded its authorities, and would ignore SSL_CERT_FILE.
-    program = f"PYTHONPATH={ROOT} {sys.executable} -m medlock" if "--ask" in command else "medlock"
-    printed = shell.run(f"{program} {command} --json 2> errors || cat errors")
+    printed = shell.run(f"medlock {command} --json 2> errors || cat errors")
     document = json.loads(printed)
     assert "error" not in document, printed
     return document
@@ -95,17 +86,12 @@ def decide(shell: Shell, subject: str, voters: tuple[str, ...], options: str = "
 def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -> None:
     compare, create, countersign, install, finish = runbook("Recover from a lost quorum")
     ports, api = iter(free_ports(12)), {}
-    authority = Authority(shell.folder / "authority")
-    shell.variables["SSL_CERT_FILE"] = str(authority.root)
 
     def init(org: str, options: str = "") -> Any:
-        port, listen = next(ports), f"--p2p-listen 127.0.0.1:{next(ports)}"
-        made = medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
-        authority.issue(shell.folder / org, f"node.{org}.example", "localhost")
-        settings = f'listen = "0.0.0.0:{port}"\ntls_certificate = "api.pem"\ntls_key = "api.key"'
-        write(Directory(shell.folder / org), "api", settings)
+        port = next(ports)
         api[org] = f"https://localhost:{port}"
-        return made
+        listen = f"--api-listen 127.0.0.1:{port} --p2p-listen 127.0.0.1:{next(ports)}"
+        return medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
 
     founders = (*SURVIVORS, *GONE)
     for org in founders:

@@ -1,7 +1,6 @@
 """Plays the runbooks for backups, restores, forks and full disks on one network of real nodes."""
 
 import asyncio
-import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -12,15 +11,17 @@ import pytest
 from client import endpoints
 from node.operator.directory import Directory
 from node.process.disk_space import disk_capacity
+from testnet.creation import Settings, make_testnet
 from testnet.plan import free_ports
 from testnet.transcript import Command, Shell
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import NODES, Testnet, medlock, running
 from tests.network.plaintext import read_all_files
-from tests.network.reconfigured import restart, write
-from tests.network.transcript import runbook
-from tests.support import zygote
+from tests.network.reconfigured import restart
+from tests.network.tls import secure
+from tests.network.transcript import RunbookShell, runbook
+from tests.support.settings import write
 from tests.support.waiting import async_until, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -136,13 +137,17 @@ class Drill:
 
 @pytest.fixture
 def drill(tmp_path: Path) -> Iterator[Drill]:
-    limits = (f"storage.quota_bytes={QUOTA_BYTES}", f"storage.reserve_bytes={1 << 20}")
-    with running(tmp_path / "testnet", *(f"--set={each}" for each in limits)) as network:
+    network = Testnet(tmp_path / "testnet")
+    limits = {"storage.quota_bytes": QUOTA_BYTES, "storage.reserve_bytes": 1 << 20}
+    make_testnet(network.path, Settings(overrides={"": limits}))
+    network.secure()
+    secure(network.path / A, tmp_path)  # The production settings also keep these files outside.
+    with running(network.path):
         variables = {
             name: str(tmp_path / name) for name in ("BACKUP", "BACKUP_PASSPHRASE", "ARCHIVE")
         }
         variables |= {"MEMBER_API": network.base(B), "OPERATOR": "Ada Byron"}
-        shell = Shell(tmp_path, f"{zygote.program().parent}:{os.environ['PATH']}", variables)
+        shell = RunbookShell(tmp_path, variables=variables)
         yield Drill(network, Gateways(network), shell)
 
 
@@ -160,7 +165,13 @@ async def replace_a_lost_disk(drill: Drill) -> None:
     drill.network.testnet("heal")
     await drill.await_deferred(1)
     drill.lose(A)
-    drill.play(runbook("Replace a lost disk"))
+    for name in ("api.pem", "api.key"):
+        (drill.shell.folder / name).unlink()
+    *restore, start = runbook("Replace a lost disk")
+    drill.play(restore)
+    assert "api.pem: No such file" in drill.shell.run("medlock run --dir $DIR")
+    secure(drill.directory.path, drill.shell.folder)
+    drill.play([start])
     await drill.check_recovered()
 
 
@@ -190,8 +201,11 @@ async def move_to_another_machine(drill: Drill) -> None:
     blocks = runbook("Move to another machine")
     address = drill.shell.variables["ADDRESS"] = f"127.0.0.1:{free_ports(1)[0]}"
     drill.play(blocks[:2])
+    secure(drill.directory.path)
     write(drill.directory, "p2p", f'listen = "{address}"')
-    await drill.play_while_writing(blocks[2:])
+    await drill.play_while_writing(blocks[2:3])
+    secure(drill.directory.path)  # The certificate is renewed, but the node serves the old one.
+    await drill.play_while_writing(blocks[3:])
     await drill.check_recovered()
 
 

@@ -13,7 +13,7 @@ BLOCKS = console_blocks((ROOT / "docs" / "supply.md").read_text("utf-8"))
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with document_shell(BLOCKS, tmp_path_factory.mktemp("supply")) as shell:
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("supply"), tls=False) as shell:
         yield shell
 
 

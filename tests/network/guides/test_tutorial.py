@@ -14,7 +14,7 @@ BLOCKS = console_blocks((ROOT / "docs" / "tutorial.md").read_text("utf-8"))
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    with document_shell(BLOCKS, tmp_path_factory.mktemp("tutorial")) as shell:
+    with document_shell(BLOCKS, tmp_path_factory.mktemp("tutorial"), tls=False) as shell:
         yield shell
 
 

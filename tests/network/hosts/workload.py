@@ -64,7 +64,6 @@ class Workload:
         self.stopping = Event()
         self._numbers = itertools.count()
         tls = ssl.create_default_context(cafile=consortium.authority.root)
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test certificates lack key identifiers.
         tls.load_cert_chain(consortium.sender.certificate, consortium.sender.key)
         hosts = consortium.hosts
         self._services = {member: Client(host, tls) for member, host in hosts.items()}

@@ -21,12 +21,13 @@ import pytest
 
 from node.operator.directory import Directory
 from testnet.plan import free_ports
-from testnet.transcript import Command, Shell
+from testnet.transcript import Command
 from tests.network.harness import medlock
-from tests.network.reconfigured import write
-from tests.network.transcript import ROOT, runbook
-from tests.support.certificates import certificate_for
+from tests.network.tls import authority, secure
+from tests.network.transcript import ROOT, RunbookShell, runbook
+from tests.support.certificates import Authority
 from tests.support.programs import require_program
+from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.zygote import Fork
 
@@ -50,8 +51,7 @@ def node(tmp_path: Path) -> Directory:
     medlock("init", "--org", "a", "--role", "hospital", "--dir", made.path, *listen)
     medlock("genesis", "create", made.card_path, "-o", made.genesis_path)
     write(made, "storage", "reserve_bytes = 0")
-    certificate_for(made.path, "127.0.0.1", days=(-1, 90))
-    write(made, "api", 'tls_certificate = "api.pem"\ntls_key = "api.key"')
+    secure(made.path)
     (made.path / "token").write_text(f"{TOKEN}\n")
     (made.path / "token").chmod(0o600)
     return made
@@ -110,16 +110,15 @@ def test_prometheus_with_the_guides_configuration_finds_every_series(
     target = f"127.0.0.1:{free_ports(1)[0]}"
     with node.config_path.open("a") as file:
         file.write(SETTINGS.replace("127.0.0.1:9464", target))
-    trust = {"SSL_CERT_FILE": str(node.path / "api.pem")}
     job = JOB.replace("127.0.0.1:9464", target)
     with service(node, f"@medlock-{target}"), prometheus(tmp_path, job) as url:
         ((step,),) = runbook(TITLE)
         command = step.command.replace("http://127.0.0.1:9090", url)
         output = tuple(line.replace("127.0.0.1:9464", target) for line in step.output)
-        Shell(tmp_path, os.environ["PATH"]).check([Command(command, output)])
+        RunbookShell(tmp_path).check([Command(command, output)])
 
         sample = ROOT / "configs" / "samples" / "patient" / "patient.json"
-        medlock("record", "put", sample, "--dir", node.path, environ=trust)
+        medlock("record", "put", sample, "--dir", node.path)
         named = set(SERIES.findall(ALERTS.read_text() + DASHBOARD.read_text() + GUIDE))
         assert len(named) > 20
         until(lambda: query(url, "medlock_last_block_timestamp_seconds and medlock_height_blocks"))
@@ -154,8 +153,8 @@ def test_remote_prometheus_sees_that_the_database_is_down(node: Directory, tmp_p
     write(node, "metrics", f'listen = "0.0.0.0:{port}"\ntoken_file = "token"')
     write(node, "gateway", f'database = "postgresql://127.0.0.1:{closed}/medlock"')
     shutil.copy(node.path / "token", tmp_path / "medlock-token")
-    remote = f"{REMOTE_JOB}tls_config:\n  ca_file: node/api.pem\n"
-    job = JOB.replace("9464", str(port)) + textwrap.indent(remote, "    ")
+    shutil.copy(authority().root, tmp_path / "ca.pem")
+    job = JOB.replace("127.0.0.1:9464", f"localhost:{port}") + textwrap.indent(REMOTE_JOB, "    ")
     with service(node, f"@medlock-{port}"), prometheus(tmp_path, job) as url:
         assert query(url, "up == 1")
         until(lambda: query(url, 'medlock_not_ready{reason="gateway.database"} == 1'))
@@ -167,10 +166,11 @@ def test_port_on_the_network_needs_the_token_and_follows_a_new_certificate(
 ) -> None:
     (port,) = free_ports(1)
     write(node, "metrics", f'listen = "0.0.0.0:{port}"\ntoken_file = "token"')
+    issuer = authority()
 
     def get(authorization: bytes, path: str = "/metrics") -> tuple[int, bytes]:
-        context = ssl.create_default_context(cafile=node.path / "api.pem")
-        with closing(HTTPSConnection("127.0.0.1", port, context=context)) as connection:
+        context = ssl.create_default_context(cafile=issuer.root)
+        with closing(HTTPSConnection("localhost", port, context=context)) as connection:
             connection.request("GET", path, headers={"Authorization": authorization})
             reply = connection.getresponse()
             return reply.status, reply.read()
@@ -182,7 +182,8 @@ def test_port_on_the_network_needs_the_token_and_follows_a_new_certificate(
             status, body = get(wrong)
             assert (status, b"medlock_" in body) == (401, False)
         assert get(right, "/v1/status")[0] == 404
-        certificate_for(node.path, "127.0.0.1", days=(-1, 30))
+        issuer = Authority(tmp_path / "next")
+        issuer.issue(node.path, "localhost")
         medlock("node", "reload", "--dir", node.path)
         status, body = get(right)
         assert (status, b"medlock_disk_free_bytes" in body) == (200, True)
@@ -200,6 +201,6 @@ def test_unsafe_or_unusable_metrics_settings_stop_the_node_with_a_reason(node: D
 
     assert "error[E012] metrics.listen" in failure("0.0.0.0:0")
     assert "error[E004] metrics.token_file" in failure("0.0.0.0:0", "\n")
-    assert "error[E011]" in failure(node.load_config({}, {}).config.api_listen)
+    assert "error[E011]" in failure(node.load_config({}, {}).config.api_listen, TOKEN)
     node.config_path.write_text("")
     assert "error[E012] metrics.listen" in failure("0.0.0.0:0", TOKEN)

@@ -21,13 +21,13 @@ from node.api.server.limits import ADDRESS_REQUESTS_MAX
 from node.operator.directory import Directory
 from testnet.plan import free_ports
 from tests.gateway.http.harness import patient
-from tests.network.harness import medlock
-from tests.network.reconfigured import write
+from tests.network.harness import NODES, medlock, running
 from tests.network.transcript import ROOT
 from tests.support import databases
 from tests.support.certificates import Authority
 from tests.support.programs import require_program
 from tests.support.randomness import random_bytes
+from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.zygote import Fork
 
@@ -72,9 +72,34 @@ def test_commands_reach_their_own_node_with_any_certificate(
         medlock("principal", "list", *here)
         medlock("node", "reload", *here)
         medlock("principal", "list", *here)
+        authority.issue(node.path)  # This certificate names no host at all.
+        medlock("node", "reload", *here)
+        medlock("principal", "list", *here)
         other = shutil.copytree(node.keys_path, tmp_path / "other" / "keys").parent
         shutil.copy(node.config_path, other)
-        assert "api.tls" in medlock("peers", "--dir", other, exit_code=4).err
+        error = medlock("peers", "--dir", other, exit_code=4).err
+        assert "api.tls" in error
+        assert "nothing is listening" not in error
+
+
+def test_testnet_commands_reach_their_nodes_with_any_certificate(tmp_path: Path) -> None:
+    files = Authority(tmp_path / "authority").issue(tmp_path, NAME)
+    options = (f"--set=api.tls_certificate={files.certificate}", f"--set=api.tls_key={files.key}")
+    a, b = names = NODES[:2]
+    with running(tmp_path / "testnet", *options, names=names) as network:
+        network.testnet("partition", f"{a}/{b}")
+        network.testnet("heal")
+        network.testnet("restart", b)
+        assert {each["state"] for each in network.nodes().values()} == {"running"}
+        voter = ("--as", f"{b}-administrator", "--json")
+        opened = network.run("consortium", "validator", "remove", a, *voter).document
+        voter = ("--as", "regulator-administrator", "--node", a)
+        until(lambda: network.nodes()[a]["height"] >= opened["height"])
+        voted = network.run("consortium", "proposal", "vote", opened["proposal"], "for", *voter)
+        assert f"{b} is at height" in voted.err
+        error = medlock("status", "--api", network.base(a), exit_code=4).err
+        assert "unable to get local issuer certificate" in error
+        assert "SSL_CERT_FILE" in error
 
 
 def test_a_stuck_log_collector_blocks_nothing(node: Directory) -> None:
@@ -135,7 +160,6 @@ def test_the_production_files_work_together(
     node: Directory, proxy_port: int, tmp_path: Path
 ) -> None:
     context = ssl.create_default_context(cafile=tmp_path / "ca.pem")
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test certificates lack key identifiers.
     base, trust = f"https://localhost:{proxy_port}", {"SSL_CERT_FILE": str(tmp_path / "ca.pem")}
     token = medlock("wallet", "token", "--dir", node.path, "--api", base, environ=trust).out
     bearer = {"Authorization": f"Bearer {token.decode().strip()}"}

@@ -22,8 +22,9 @@ from client.transport import Request, Response, RetryPolicy, Transport
 from node.operator.directory import Directory
 from testnet import creation
 from tests.network.harness import NODES, Testnet, load, medlock, running
-from tests.network.reconfigured import AT, log, reconfigured, restart, write
+from tests.network.reconfigured import AT, log, reconfigured, restart
 from tests.support.certificates import certificate_for
+from tests.support.settings import write
 from tests.support.waiting import TIMEOUT_S, async_until, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]

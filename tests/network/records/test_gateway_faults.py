@@ -272,6 +272,30 @@ async def test_own_records_are_readable_without_a_quorum_and_logged_later(
     assert sum("urn:medlock:extension:deferred" in each for each in urls) == 2
 
 
+async def test_a_cut_off_node_signs_in_wallets_and_holds_back_their_changes(
+    gateways: Gateways,
+) -> None:
+    case, network = await registered(gateways, "waiting"), gateways.network
+    pseudonym, note = case.pseudonym.hex(), network.path / "note"
+    note.write_text("Unconscious")
+    as_patient = ("--as", f"patient-{pseudonym}", "--node", A)
+    await network.wait_for_agreement()
+    await network.isolate(A)
+    try:
+        without_tokens = Gateways(network, gateways.staff)
+        assert (await without_tokens.get(A, case.path, "doctor-a")).status == 200
+        for command in (
+            ("consent", "grant", B, *as_patient),
+            ("emergency", "open", "--patient", pseudonym, "--note-file", note, "--as", "doctor-a"),
+        ):
+            network.run(*command, "--timeout", 2, exit_code=6)
+    finally:
+        network.testnet("heal")
+    await network.wait_for_agreement(idle=True)
+    assert (await gateways.get(B, case.path, "doctor-b")).status == 200
+    assert A.encode() in network.run("emergency", "list", *as_patient).out
+
+
 @pytest.mark.guarantee("P62", "C23")
 async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     gateways: Gateways,
