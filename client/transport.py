@@ -16,14 +16,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
-from io import BytesIO
 from ipaddress import ip_address
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
 import msgspec
-from aiohttp.payload import TOO_LARGE_BYTES_BODY
 from yarl import URL
 
 from chain.errors import InvalidMessage
@@ -31,15 +29,14 @@ from chain.keys import SigningKey, without_suite
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
-from client.transfers import PROGRESS_BYTES, REPLICATING, TRANSFER_S_MAX, transfer_s
+from client.transfers import PIECE_BYTES, REPLICATING, TRANSFER_S_MAX, Upload, arriving
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
+from limits.progress import BYTES_PER_S_MIN
 
 T = TypeVar("T")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
 """The size of the largest possible record, when it is encrypted."""
-SMALL_BODY_BYTES: Final = 256 << 10
-"""A request with a larger body gets additional time, in proportion to its size."""
 PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
@@ -252,22 +249,13 @@ class Transport:
     async def _chunks(self, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         """Yields the body of `response`. The time that the caller takes is not part of a stall."""
         limit_s = self.retry_policy.deadline_s
-        size, waited_s = 0, 0.0
-        while True:
-            started_s = time.monotonic()
-            try:
-                async with asyncio.timeout(limit_s - waited_s):
-                    chunk = await response.content.readany()
-            except TimeoutError:
-                raise _stalled(limit_s) from None
-            except _CONNECTION_ERRORS as error:
-                raise _connection_error(error) from None
-            if not chunk:
-                return
-            size, waited_s = size + len(chunk), waited_s + time.monotonic() - started_s
-            if size >= PROGRESS_BYTES:
-                size, waited_s = 0, 0.0
-            yield chunk
+        try:
+            async for chunk in arriving(response.content, limit_s):
+                yield chunk
+        except TimeoutError:
+            raise _stalled("download", limit_s) from None
+        except _CONNECTION_ERRORS as error:
+            raise _connection_error(error) from None
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
         """Sends the request `call`. After a 401 response, signs in again and repeats it once."""
@@ -285,30 +273,34 @@ class Transport:
         raise _problem(response)
 
     async def _send(self, call: Request, deadline_s: float, token: Token | None = None) -> Response:
-        left_s = min(self.retry_policy.attempt_s, deadline_s - time.monotonic())
+        policy = self.retry_policy
+        limit = asyncio.timeout(min(policy.attempt_s, deadline_s - time.monotonic()))
         body = call.body() if callable(call.body) else call.body
-        size = len(body) if isinstance(body, bytes) else int(call.headers.get("Content-Length", 0))
-        if size > SMALL_BODY_BYTES:
-            # Buffers hide an upload's progress, and a gateway is silent while it replicates.
-            left_s += transfer_s(size)
+        upload = None
+        if body is not None and (not isinstance(body, bytes) or len(body) > PIECE_BYTES):
+            upload = Upload(body, limit, policy.deadline_s)
         bearer = {} if token is None else {"Authorization": f"Bearer {token.text}"}
         try:
-            async with asyncio.timeout(left_s) as limit:
-                response = await self._session.request(
-                    call.method,
-                    self._url(call.path, call.query),
-                    data=_in_pieces(body),
-                    headers={**call.headers, **bearer},
-                    allow_redirects=False,
-                    ssl=self._tls,
-                )
-                if call.streamed and response.status == HTTPStatus.OK:
-                    return Response(response.status, b"", unread=response)
-                async with response:
-                    chunks = _extending(limit, self.retry_policy.attempt_s, response)
-                    return await _read_response(
-                        response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
+            async with limit:
+                try:
+                    response = await self._session.request(
+                        call.method,
+                        self._url(call.path, call.query),
+                        data=upload or body,
+                        headers={**call.headers, **bearer},
+                        allow_redirects=False,
+                        ssl=self._tls,
                     )
+                finally:
+                    if upload:
+                        upload.limit = None
+            if call.streamed and response.status == HTTPStatus.OK:
+                return Response(response.status, b"", unread=response)
+            async with response:
+                chunks = arriving(response.content, min(policy.attempt_s, policy.deadline_s))
+                return await _read_response(
+                    response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
+                )
         except aiohttp.ClientConnectorCertificateError as error:
             reason = getattr(error.certificate_error, "verify_message", "verification failed")
             raise ApiError(
@@ -327,6 +319,8 @@ class Transport:
             raise unusable("the response is not valid HTTP") from None
         except _CONNECTION_ERRORS as error:
             failure = _connection_error(error)
+            if limit.expired() and upload and upload.is_sending:
+                failure = _stalled("upload", policy.deadline_s)
             raise failure if call.once else _Retry(failure) from None
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
@@ -457,11 +451,6 @@ def _unread(response: Response) -> aiohttp.ClientResponse:
     return response.unread
 
 
-def _in_pieces(body: object) -> object:
-    """Turns a large body into a stream. aiohttp writes bytes at once, which blocks the loop."""
-    return BytesIO(body) if isinstance(body, bytes) and len(body) > TOO_LARGE_BYTES_BODY else body
-
-
 async def _collect(chunks: AsyncIterator[bytes], bytes_max: int) -> bytes | None:
     """Joins `chunks`. Returns None as soon as they exceed `bytes_max`."""
     body = bytearray()
@@ -470,19 +459,6 @@ async def _collect(chunks: AsyncIterator[bytes], bytes_max: int) -> bytes | None
         if len(body) > bytes_max:
             return None
     return bytes(body)
-
-
-async def _extending(
-    limit: asyncio.Timeout, by_s: float, response: aiohttp.ClientResponse
-) -> AsyncIterator[bytes]:
-    """Yields the body of `response`, and sets `limit` to `by_s` after every `PROGRESS_BYTES`."""
-    size = 0
-    async for chunk in response.content.iter_any():
-        size += len(chunk)
-        if size >= PROGRESS_BYTES:
-            size = 0
-            limit.reschedule(asyncio.get_running_loop().time() + by_s)
-        yield chunk
 
 
 async def _read_response(
@@ -543,10 +519,10 @@ def _connection_error(error: BaseException) -> ApiError:
     return ApiError("api.connection_lost", "the connection was lost", "try again")
 
 
-def _stalled(limit_s: float) -> ApiError:
+def _stalled(what: str, limit_s: float) -> ApiError:
     return ApiError(
         _TIMEOUT,
-        f"the download stalled: less than {PROGRESS_BYTES >> 10} KiB arrived in {limit_s:g} s",
+        f"the {what} stalled for {limit_s:g} s, or stayed below {BYTES_PER_S_MIN >> 10} KiB/s",
         "check the connection to the node, and try again; on a slow link, use a longer timeout",
     )
 

@@ -12,6 +12,7 @@ from aiohttp import ClientError, ClientWebSocketResponse, WSMsgType, web
 from aiohttp.http_websocket import WebSocketError
 
 from chain.errors import InvalidMessage
+from limits.progress import Progress
 from p2p import frames, versions
 from p2p.limits import CLOCK_BYTES, PING_TOKEN_BYTES, Limits
 from p2p.mesh import Channel
@@ -67,6 +68,8 @@ class Connection:
         self.ended: str | None = None
         self.fault: InvalidMessage | None = None
         self.outbox = Outbox(limits.queue_bytes_max(channel))
+        self.joiner = frames.Joiner(limits.frame_bytes_max(channel), version)
+        self._progress = Progress(limits.silence_s)
         self._socket = socket
         self._limits = limits
         self._clock = clock
@@ -117,13 +120,14 @@ class Connection:
         limits = self._limits
         if self._probe_from is not None and self.last_heard > self._probe_from:
             self._probe_from = None
-        if now - self.last_heard > limits.silence_s:
+        if now - self.last_heard > self._progress.left_s:
             self.close("silent")
         elif self._probe_from is not None and now - self._probe_from > limits.probe_s:
             self.close("the peer did not respond to a ping")
         elif self._writing_since is not None and now - self._writing_since > limits.stalled_write_s:
             self.close("write stalled")
-        elif not self._ping_open and now - self._ping_sent >= limits.ping_s:
+        elif now - self._ping_sent >= limits.ping_s:
+            # The last pong may be behind a large message, whose sender must still hear this node.
             self._ping()
 
     async def serve(self) -> None:
@@ -165,9 +169,13 @@ class Connection:
             if message.type is not WSMsgType.BINARY:
                 self._end_of_reading(message.type, message.data)
                 return
-            raw: bytes = message.data
-            self.bytes_in += len(raw)
-            self.last_heard = self._clock()
+            size, now = len(message.data), self._clock()
+            waited_s, self.last_heard = now - self.last_heard, now
+            self.bytes_in += size
+            if (raw := self.joiner.add(message.data)) is None:
+                self._progress.record(size, waited_s)
+                continue
+            self._progress = Progress(self._limits.silence_s)
             received = frames.decode(raw, self._limits.batch_frames_max, self.version)
             for kind, payload in received:
                 await self._received(kind, payload)
@@ -211,11 +219,11 @@ class Connection:
         while self.ended is None:
             ready = self.outbox.take(loop.time(), limits.batch_bytes_max, limits.batch_frames_max)
             if ready:
-                raw = frames.encode(ready, self.version)
-                self._writing_since = self._clock()
-                await self._socket.send_bytes(raw)
+                for raw in frames.split(frames.encode(ready, self.version), self.version):
+                    self._writing_since = self._clock()
+                    await self._socket.send_bytes(raw)
+                    self.bytes_out += len(raw)
                 self._writing_since = None
-                self.bytes_out += len(raw)
                 continue
             due_s = self.outbox.next_due_s()
             if due_s is not None:

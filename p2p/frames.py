@@ -2,9 +2,12 @@
 
 Small frames are batched; a batch's payload is a sequence of (kind byte ‖ 4-byte big-endian length ‖
 payload). Kinds below 16 are reserved for this layer. The handshake sets the version.
+
+A large message is split, so that its receiver can tell a slow link from a dead one. Its bytes are
+the payloads of consecutive `PART` frames and one `LAST_PART` frame, with nothing in between.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from struct import Struct
 from typing import Final
@@ -15,6 +18,10 @@ from p2p.limits import CLOCK_BYTES, PING_TOKEN_BYTES
 PING: Final = 0
 PONG: Final = 1
 BATCH: Final = 2
+PART: Final = 3
+LAST_PART: Final = 4
+PART_BYTES: Final = (16 << 10) - 16
+"""The payload of a `PART`. With its headers, it fits in one TLS record."""
 FIRST_KIND: Final = 16
 LAST_KIND: Final = 255
 HEADER_BYTES: Final = 2
@@ -32,6 +39,46 @@ def encode(frames: Sequence[Frame], version: int) -> bytes:
     assert all(kind >= FIRST_KIND for kind, _ in frames), "control frames cannot be batched"
     parts = ((_ENTRY.pack(kind, len(payload)), payload) for kind, payload in frames)
     return b"".join((bytes((version, BATCH)), *chain.from_iterable(parts)))
+
+
+def split(raw: bytes, version: int) -> Iterator[bytes]:
+    """Yields the WebSocket messages that carry the encoded message `raw`."""
+    if len(raw) <= PART_BYTES:
+        yield raw
+        return
+    for start in range(0, len(raw), PART_BYTES):
+        end = start + PART_BYTES
+        yield bytes((version, PART if end < len(raw) else LAST_PART)) + raw[start:end]
+
+
+class Joiner:
+    """Reverses `split` for one connection, whose messages have at most `bytes_max` bytes."""
+
+    def __init__(self, bytes_max: int, version: int) -> None:
+        self.part_bytes = 0
+        """The total size of all parts so far."""
+        self._bytes_max = bytes_max
+        self._headers = bytes((version, PART)), bytes((version, LAST_PART))
+        self._parts: list[bytes] = []
+
+    def add(self, raw: bytes) -> bytes | None:
+        """Returns the message that the WebSocket message `raw` completes, if any. Raises
+        `InvalidMessage` if a split message is interrupted, malformed or too large."""
+        if raw[:HEADER_BYTES] not in self._headers:
+            if self._parts:
+                raise InvalidMessage("frame.malformed", "frame.part", "the last part is missing")
+            return raw
+        part, is_last = raw[HEADER_BYTES:], raw[1] == LAST_PART
+        if not is_last and len(part) != PART_BYTES:
+            raise InvalidMessage("frame.malformed", "frame.part", "the part has the wrong size")
+        if len(self._parts) * PART_BYTES + len(part) > self._bytes_max:
+            raise InvalidMessage("frame.too_large", "frame.part", "the message is too large")
+        self.part_bytes += len(part)
+        self._parts.append(part)
+        if not is_last:
+            return None
+        parts, self._parts = self._parts, []
+        return b"".join(parts)
 
 
 def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:

@@ -46,7 +46,9 @@ class Limits:
     silence_s: float = 10.0
     probe_s: float = 2.0
     """How long an existing connection has to answer a ping when its peer opens a second one."""
-    stalled_write_s: float = 30.0
+    stalled_write_s: float = 600.0
+    """How long a peer that keeps sending may leave the send buffers full. They accept more only
+    after up to a megabyte has left, which takes almost this long at the minimum rate."""
 
     dial_base_s: float = 0.1
     dial_cap_s: float = 30.0
@@ -58,7 +60,7 @@ class Limits:
     forgiven_points_per_s: float = 0.5
 
     def frame_bytes_max(self, channel: Channel) -> int:
-        """Returns the size limit of a WebSocket message on `channel`."""
+        """Returns the size limit of a message on `channel`, whether it is split or not."""
         if channel is Channel.CONSENSUS:
             return self.consensus_frame_bytes_max
         return self.bulk_frame_bytes_max

@@ -94,6 +94,10 @@ class Mesh(Protocol):
     def peers(self) -> list[PeerView]:
         """Returns the state of all other members, sorted by ID."""
 
+    def part_bytes(self, member: str) -> int:
+        """Returns how many bytes of large messages, complete or not, have arrived on the current
+        bulk connection from `member`."""
+
     def clock_offsets_ms(self) -> Mapping[str, int]:
         """Returns how far each connected peer's reported clock is ahead of this node's, if
         known."""

@@ -201,6 +201,11 @@ class Network:
     def peers(self) -> list[PeerView]:
         return [self._view(member) for member in sorted(self._peers)]
 
+    def part_bytes(self, member: str) -> int:
+        peer = self._peers.get(member)
+        connection = peer.links[Channel.BULK].connection if peer else None
+        return connection.joiner.part_bytes if connection else 0
+
     def clock_offsets_ms(self) -> dict[str, int]:
         return {
             connection.member: connection.clock_offset_ms

@@ -27,6 +27,7 @@ from gateway.hl7v2.message import (
 )
 from gateway.hl7v2.traffic import UNKNOWN, Traffic
 from ledger.codes import explanation_of
+from limits.progress import Progress
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.server.addresses import party_of
@@ -42,7 +43,7 @@ END: Final = b"\x1c\r"
 HEAD_BYTES: Final = 64 << 10
 HANDSHAKE_S_MAX: Final = 10.0
 TRANSFER_S_MAX: Final = 60.0
-"""The time allowed for reading each `HEAD_BYTES` of a message, and for sending the reply."""
+"""The most time allowed for reading each `HEAD_BYTES` of a message, and for sending the reply."""
 _UNKNOWN_SENDER: Final = Problem(
     "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
 )
@@ -223,11 +224,14 @@ async def _read_rest(reader: asyncio.StreamReader, head: bytes, bytes_max: int) 
     """Reads the rest of the message that starts with `head`, and returns the whole message. An
     oversized one is cut off soon after `bytes_max`."""
     pieces, size, is_last = [head], len(head), False
-    async with asyncio.timeout(TRANSFER_S_MAX) as limit:
-        while not is_last:
+    now_s, progress = asyncio.get_running_loop().time, Progress(TRANSFER_S_MAX)
+    while not is_last:
+        began_s = now_s()
+        async with asyncio.timeout(progress.left_s):
             piece, is_last = await _read_piece(reader)
-            if size <= bytes_max:
-                pieces.append(piece)
-                size += len(piece)
-                limit.reschedule(asyncio.get_running_loop().time() + TRANSFER_S_MAX)
+        # Discarded bytes earn no time, or a message could go on forever.
+        progress.record(len(piece) if size <= bytes_max else 0, now_s() - began_s)
+        if size <= bytes_max:
+            pieces.append(piece)
+            size += len(piece)
     return b"".join(pieces)

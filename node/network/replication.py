@@ -489,6 +489,10 @@ class Replication:
                     rest.add_done_callback(lambda _: peer.downloads.remove(download))
             self._wanted.missed([each for each in open_ if each not in dealt_with], self._now_s())
             self._wanted.unanswered(member, received.unanswered)
+            # Offers that did not fit in the response wait for the next request.
+            for digest in received.unanswered[: OFFERS_MEMBER_MAX - len(peer.offers)]:
+                if (size := asked[digest].size) is not None:
+                    peer.offers[digest] = size
         finally:
             peer.downloads -= begun
             peer.busy.discard(subject)
@@ -525,7 +529,9 @@ class Replication:
         """Requests attachments from `member`, and updates `peer`, the record of how well that
         member responds. Returns the response, or None if it is late or malformed."""
         begun_s = self._now_s()
-        response = await self._requests.ask(member, request)
+        # Buffers hide the progress from the peer, whose writes wait only while it is being asked.
+        reminder = AttachmentRequest(0, request.hashes[:1], 0, 1)
+        response = await self._requests.ask(member, request, reminder)
         now_s = self._now_s()
         if not isinstance(response, AttachmentChunk):
             peer.failed(now_s)
@@ -534,7 +540,7 @@ class Replication:
         elif not _is_complete(request, response):
             peer.failed(now_s)
         else:
-            peer.on_response(now_s - begun_s)
+            peer.on_response(now_s - begun_s, sum(len(part.content) for part in response.parts))
             return response
         return None
 

@@ -58,7 +58,8 @@ class Source:
         """The downloads in progress from this peer, as (hash, whether a vote needs it). A
         vote starts its own download instead of waiting for a low-priority one."""
         self.asked_max = ASKED_MIN
-        self.bytes_max = CHUNK_BYTES_MAX // 4
+        self.bytes_max = 4 * RESPONSE_BYTES_MIN
+        """It grows only as the link proves fast, because other messages wait behind a response."""
         self.pause_s = PAUSE_S_MIN
         self.paused_until_s = 0.0
         self.hints = Bucket(HINTS_PER_S, now_s)
@@ -82,13 +83,13 @@ class Source:
             del self.holdings[each]
         self.holds(filter(is_needed, old), now_s)
 
-    def on_response(self, took_s: float) -> None:
+    def on_response(self, took_s: float, size: int) -> None:
         """Adjusts how much attachment data to request from the peer, after a response that took
-        `took_s`."""
+        `took_s` for `size` bytes."""
         self.pause_s = PAUSE_S_MIN
         if took_s < PROMPT_S:
             self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)
-            self.bytes_max = min(2 * self.bytes_max, CHUNK_BYTES_MAX)
+            self.bytes_max = min(max(2 * size, self.bytes_max), CHUNK_BYTES_MAX)
         elif self.bytes_max < RESPONSE_BYTES_MIN:
             # No other peer is asked while this one responds in time, so keep increasing the size.
             if took_s < OVERDUE_S:

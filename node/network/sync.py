@@ -18,7 +18,7 @@ from chain.certificate import CERTIFICATE, Certificate
 from chain.errors import InvalidMessage
 from node.blocks.authentication import check_body
 from node.blocks.engine import Certified
-from node.network.requests import Requests
+from node.network.requests import RESPONSE_S, Requests
 from node.workers import Workers
 from p2p.mesh import Channel, Mesh
 from p2p.wire import (
@@ -38,6 +38,10 @@ PAUSE_S: Final = 0.2
 PEER_TIMEOUT_S: Final = 0.5
 """How long to wait for one peer's blocks before also asking another. If twice the last response
 time is longer, that is used, because two responses on a slow link would delay each other."""
+PEER_TIMEOUT_S_MAX: Final = 60.0
+ASK_AGAIN_S: Final = RESPONSE_S + 1
+"""While a response takes longer than this, the peers that had nothing are asked again at this
+interval. A faulty peer could otherwise stop a node from catching up by responding slowly."""
 
 Found = TypeVar("Found")
 Range = tuple[str, list[tuple[Block, Certificate]]]
@@ -114,12 +118,12 @@ class Sync:
     async def _catch_up(self) -> None:
         ahead: Range | None = await self._fetch(self._height(), self._not_polled())
         while ahead is not None:
-            self.active = True
             source, blocks = ahead
             done = asyncio.Event()
             before = self._height()
             self._deliver(Certified(blocks, source, done))
             after = blocks[-1][0].header.height + 1
+            self.active = after > before
             async with asyncio.TaskGroup() as tasks:
                 following = tasks.create_task(self._fetch(after))
                 await done.wait()
@@ -146,12 +150,16 @@ class Sync:
 
     async def _fetch(self, height: int, skipped: Collection[str] = ()) -> Range | None:
         """Fetches blocks from `height` on, from the first peer not in `skipped` that has any."""
+        now_s = asyncio.get_running_loop().time
+        began_s = now_s()
 
         async def ask(member: str) -> Range | None:
             response = await self._requests.ask(
                 member, BlockRequest(self._requests.number(), height, RANGE_BLOCKS)
             )
             if not isinstance(response, BlockRange) or not response.blocks:
+                if response and height <= self._height() and now_s() - began_s > RESPONSE_S:
+                    self.active = False  # One slow peer must not keep this node unready.
                 return None
             blocks = await self._workers.run(partial(_decode, response, height))
             return member, blocks
@@ -182,23 +190,25 @@ class Sync:
         """Calls `ask` for the peers not in `skipped`, fastest first, and returns the first result.
         `count` returns the number of blocks in a result, to measure the peer's speed."""
         loop = asyncio.get_running_loop()
-        tried = set(skipped)
+        tried, round_s = set(skipped), loop.time()
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
         try:
             while (member := self._fastest(tried)) is not None or asked:
                 if member is not None:
                     tried.add(member)
                     asked[loop.create_task(self._ask_one(member, ask))] = (member, loop.time())
-                await asyncio.wait(
-                    asked, timeout=self._timeout_s, return_when=asyncio.FIRST_COMPLETED
-                )
+                wait_s = PEER_TIMEOUT_S if member is None else self._timeout_s
+                await asyncio.wait(asked, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in [each for each in asked if each.done()]:
                     member, since_s = asked.pop(task)
                     if (found := task.result()) is not None:
                         took_s = loop.time() - since_s
                         self._block_s[member] = took_s / count(found)
-                        self._timeout_s = max(PEER_TIMEOUT_S, 2 * took_s)
+                        self._timeout_s = min(max(PEER_TIMEOUT_S, 2 * took_s), PEER_TIMEOUT_S_MAX)
                         return found
+                waiting = dict(asked.values())
+                if waiting and loop.time() - max(round_s, min(waiting.values())) > ASK_AGAIN_S:
+                    tried, round_s = {*skipped, *waiting}, loop.time()
             return None
         finally:
             for task, (member, since_s) in asked.items():

@@ -43,6 +43,9 @@ class MachineMesh:
     def peers(self) -> list[PeerView]:
         return [self._view(member) for member in self._members]
 
+    def part_bytes(self, member: str) -> int:
+        return self._network.part_bytes(self._endpoint, member)
+
     def clock_offsets_ms(self) -> dict[str, int]:
         me = self._endpoint
         return {

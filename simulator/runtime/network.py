@@ -23,6 +23,7 @@ from chain.codec import Value
 from chain.errors import InvalidMessage
 from consensus.messages import PACKET, Packet
 from node.process.peer_events import PeerEvents
+from p2p.frames import PART_BYTES
 from p2p.limits import Limits
 from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores
@@ -156,6 +157,10 @@ class _Lane:
     """The number of bytes sent on this channel that the receiving node has not handled yet."""
     free_at_us: int = 0
     """The time at which the last queued byte is transmitted."""
+    split_bytes: int = 0
+    """The total size of the frames so far that a real connection would send in parts."""
+    split: list[tuple[int, int, int]] = field(default_factory=list)
+    """The size, duration and end time of each such frame that may still be in transmission."""
 
     def has_capacity(self, frame: Frame) -> bool:
         return self.waiting_bytes + len(frame.payload) <= _LIMITS.queue_bytes_max(frame.channel)
@@ -453,7 +458,24 @@ class Network:
         lane.waiting_bytes += len(frame.payload)
         took_us = int(size * self.conditions.link_ms_per_mb / 1_000)
         lane.free_at_us = max(lane.free_at_us, self._loop.now_us) + took_us
+        if size > PART_BYTES and took_us:
+            lane.split_bytes += size
+            lane.split = [each for each in lane.split if each[2] > self._loop.now_us]
+            lane.split.append((size, took_us, lane.free_at_us))
         return lane.free_at_us
+
+    def part_bytes(self, target: Endpoint, member: str) -> int:
+        """Implements `Mesh.part_bytes` for the node at `target`."""
+        connection, now_us = target.links.get(member), self._loop.now_us
+        lane = connection.lanes.get((target.name, Channel.BULK)) if connection else None
+        if lane is None:
+            return 0
+        arrived = lane.split_bytes
+        for size, took_us, end_us in lane.split:
+            if end_us > now_us:
+                sent = size * max(0, now_us - end_us + took_us) // took_us
+                arrived -= size - sent // PART_BYTES * PART_BYTES
+        return arrived
 
     def _deliver(
         self, frame: Frame, summary: FrameSummary, connection: _Connection, target: Endpoint

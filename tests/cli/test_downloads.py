@@ -46,7 +46,7 @@ def test_stalled_download_names_the_cause_and_the_fix(
     with pytest.MonkeyPatch.context() as patch:
         stall(patch, path)
         error = cli.fails(*command, "--timeout", 3)
-    assert "the download stalled: less than 64 KiB arrived in 3 s" in error["cause"]
+    assert "the download stalled for 3 s, or stayed below 2 KiB/s" in error["cause"]
     assert "check the connection to the node" in error["fix"]
     assert not output.exists()
     assert cli.output(*command)

@@ -23,7 +23,7 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.transfers import PROGRESS_BYTES
+from client.transfers import PIECE_BYTES
 from client.transport import RetryPolicy, Transport
 from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
@@ -409,14 +409,14 @@ async def test_download_is_bounded(api: Client) -> None:
 
 @pytest.mark.slow
 async def test_download_starts_over_and_outlasts_the_deadline_while_it_progresses() -> None:
-    content, counts = bytes(12 * PROGRESS_BYTES), [1, 12]
+    content, counts = bytes(12 * PIECE_BYTES), [1, 12]
 
     async def send(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(content))
         for _ in range(counts.pop(0)):
             await asyncio.sleep(0.2)
-            writer.write(bytes(PROGRESS_BYTES))
+            writer.write(bytes(PIECE_BYTES))
         writer.close()
 
     async with await asyncio.start_server(send, "127.0.0.1", 0) as server:

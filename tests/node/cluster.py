@@ -143,6 +143,9 @@ class Mesh:
             if name != self._me
         ]
 
+    def part_bytes(self, member: str) -> int:
+        return 0
+
     def clock_offsets_ms(self) -> dict[str, int]:
         clocks = {
             name: each.node.parts.clock.wall_ms() for name, each in self._board.events.items()

@@ -35,6 +35,8 @@ GARBAGE = {
     "a batch that lies": (b"\x01\x02" + b"\x20\xff\xff\xff\xff", "frame.malformed"),
     "a ping in a batch": (batch((32, b"x"), (0, bytes(8))), "frame.malformed"),
     "a batch in a batch": (batch((32, b"x"), (2, b"")), "frame.malformed"),
+    "a short part": (b"\x01\x03x", "frame.malformed"),
+    "a part in a part": (b"\x01\x04\x01\x04\x01\x20x", "frame.malformed"),
     "too many in a batch": (batch(*[(32, b"")] * 5), "frame.too_many"),
 }
 
@@ -51,6 +53,18 @@ async def test_malformed_frame_is_penalized_and_disconnects(harness, what):
     assert code in node.view("mallory").last_error
     assert node.events.frames == []
     assert node.events.downs == node.events.ups == [("mallory", Channel.BULK)]
+
+
+@pytest.mark.parametrize(("kind", "code"), [(3, "frame.too_large"), (32, "frame.malformed")])
+async def test_split_message_may_be_neither_endless_nor_interrupted(harness, kind, code):
+    node = await harness.node_that_knows("mallory", limits={"bulk_frame_bytes_max": 40_000})
+    peer = await harness.raw_peer(node)
+    await peer.handshake()
+    for each in (3, 3, kind):
+        peer.message(bytes((1, each)) + bytes(frames.PART_BYTES))
+    await async_until(lambda: node.view("mallory").score > 0)
+    assert code in node.view("mallory").last_error
+    assert node.events.frames == []
 
 
 async def _offend(peer, how: str) -> None:
@@ -179,10 +193,10 @@ async def test_full_bulk_queue_rejects_frames_until_it_drains(harness):
         await asyncio.sleep(0)
     assert node.sees("mallory") == (Channel.BULK,)
     peer.writer.transport.resume_reading()
-    received = 0
+    received, joiner = 0, frames.Joiner(1 << 20, 1)
     while received < sent:
-        raw = await peer.read_message()
-        received += len([f for f in frames.decode(raw, 1_024, 1) if f[0] == 32])
+        if raw := joiner.add(await peer.read_message()):
+            received += len([f for f in frames.decode(raw, 1_024, 1) if f[0] == 32])
     assert node.send("mallory", payload)
 
 

@@ -87,13 +87,14 @@ def test_repeated_verification_is_invisible_without_cpu_costs() -> None:
     assert replace(CHECKED_AGAIN, play=slowed(work_ms_per_mb=0)).run(CHECKED_AGAIN.seed).passed
 
 
-def test_missing_backoff_is_visible_only_with_bandwidth_limits(
+def test_fixed_time_limit_is_visible_only_with_bandwidth_limits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The bug never reduces the request size for a peer that responds too slowly."""
+    """The bug ignores a slow response's progress, and never reduces the request size."""
     narrow = NetworkConditions(link_ms_per_mb=25_000)
     assert commits_a_large_record(narrow)
 
     monkeypatch.setattr("node.network.source.Source._ask_for_less", lambda *_: None)
+    monkeypatch.setattr("limits.progress.BYTES_PER_S_MIN", float("inf"))
     assert not commits_a_large_record(narrow)
     assert commits_a_large_record(NetworkConditions(delay_ms_max=200))

@@ -1,6 +1,5 @@
 """Reads request bodies, with limits on size and time. Compressed bodies are not accepted."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from typing import Final
 from urllib.parse import parse_qsl
@@ -11,7 +10,7 @@ from aiohttp import web
 from chain.document import from_document
 from chain.errors import InvalidMessage
 from client.fhir_json import VALUES_MAX, check_values, values_at_most
-from client.transfers import PROGRESS_BYTES
+from client.transfers import arriving
 from client.wire import SUBMISSION, Submission
 from node.api.server.body_memory import HELD
 from node.api.server.calls import JSON, MSGPACK
@@ -138,21 +137,12 @@ async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) 
 
 
 async def body_chunks(request: web.Request) -> AsyncIterator[bytes]:
-    """Yields the body as it arrives. Raises a 408 `Problem` if `PROGRESS_BYTES` ever take longer
-    than `BODY_S_MAX`, not counting the time that the caller takes."""
-    now_s = asyncio.get_running_loop().time
-    size, waited_s = 0, 0.0
-    while not request.content.at_eof():
-        began_s = now_s()
-        try:
-            async with asyncio.timeout(BODY_S_MAX - waited_s):
-                chunk = await request.content.readany()
-        except TimeoutError:
-            raise too_slow() from None
-        size, waited_s = size + len(chunk), waited_s + now_s() - began_s
-        if size >= PROGRESS_BYTES:
-            size, waited_s = 0, 0.0
-        yield chunk
+    """Yields the body as it arrives. Raises a 408 `Problem` if it stops making progress."""
+    try:
+        async for chunk in arriving(request.content, BODY_S_MAX):
+            yield chunk
+    except TimeoutError:
+        raise too_slow() from None
 
 
 def too_slow() -> Problem:

@@ -56,7 +56,7 @@ SUBMISSION_BODY_BYTES_MAX: Final = 4 << 20
 DOCUMENT_BODY_BYTES_MAX: Final = 1 << 16
 FORM_BODY_BYTES_MAX: Final = 1 << 14
 BODY_S_MAX: Final = 30.0
-"""The time allowed for receiving each 64 KiB of a request body."""
+"""The longest pause in a request body."""
 CHUNK_S_MAX: Final = 30.0
 """The time allowed for a client to send or receive the next chunk of a stream."""
 BATCH_GROUP_MAX: Final = 1_024

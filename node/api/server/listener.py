@@ -17,6 +17,7 @@ from aiohttp import web
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 
+from client.transfers import TCP_NOTSENT_LOWAT
 from node.api.server.connection_limits import ConnectionLimiter, Slot
 from node.api.server.dispatch import API
 from node.api.server.limits import (
@@ -169,10 +170,8 @@ def open_port(host: str, port: int) -> sockets.socket:
     if hasattr(sockets, "TCP_USER_TIMEOUT"):
         # Connections inherit this option, which drops a client that stops reading a response.
         socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_USER_TIMEOUT, round(1_000 * CHUNK_S_MAX))
-        # Without this limit, the node produces megabytes of output for each such client. Some
-        # builds of Python lack the option's name, so its number on Linux is the default.
-        option = getattr(sockets, "TCP_NOTSENT_LOWAT", 25)
-        socket.setsockopt(sockets.IPPROTO_TCP, option, UNSENT_BYTES_MAX)
+        # Without this limit, the node produces megabytes of output for each such client.
+        socket.setsockopt(sockets.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     return socket
 
 

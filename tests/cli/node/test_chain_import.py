@@ -325,7 +325,7 @@ def test_download_that_breaks_or_stalls_continues_after_its_last_block(
         error = medlock.run(*command, "--timeout", "3").error
         released.set()
         assert error["number"] == "E082"
-        assert error["cause"] == "block 5: the download stalled: less than 64 KiB arrived in 3 s"
+        assert error["cause"] == "block 5: the download stalled for 3 s, or stayed below 2 KiB/s"
         assert not directory.data_path.exists()
         assert medlock.run(*command).code == 0
     assert requested == [1, 3, 5]

@@ -138,8 +138,17 @@ def in_namespaces(path: Path) -> Iterator[tuple[Testnet, Switch]]:
 
 def limit_uplink(name: str, rate: str) -> None:
     """Limits what the node sends to `rate`, such as `10mbit`."""
+    _limit(namespace_of(name), "eth0", rate)
+
+
+def limit_downlink(name: str, rate: str) -> None:
+    """Limits what the node receives to `rate`."""
+    _limit(namespace_of("switch"), _port(name), rate)
+
+
+def _limit(namespace: str, link: str, rate: str) -> None:
     shape = ("tbf", "rate", rate, "burst", "32k", "latency", "100ms")
-    _run("tc", "-n", namespace_of(name), "qdisc", "replace", "dev", "eth0", "root", *shape)
+    _run("tc", "-n", namespace, "qdisc", "replace", "dev", link, "root", *shape)
 
 
 def address(name: str) -> str:

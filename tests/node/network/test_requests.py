@@ -8,7 +8,7 @@ from p2p.wire import BlockRequest
 
 
 async def test_silent_peer_holds_a_limited_number_of_requests_until_it_disconnects() -> None:
-    mesh = Mock()
+    mesh = Mock(part_bytes=lambda _: 0)
     requests = Requests(mesh)
     wanted = [BlockRequest(requests.number(), 1, 1) for _ in range(OUTSTANDING_MAX + 1)]
     responses = asyncio.gather(*(requests.ask("a", each) for each in wanted))

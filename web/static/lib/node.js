@@ -14,7 +14,11 @@ import { Problem } from "./problems.js";
  * @property {boolean} development
  */
 
-const TIMEOUT_MS = 40_000;
+const PAUSE_MS_MAX = 40_000;
+/** These three values are those of `limits/progress.py` and `client/transfers.py`. */
+const BYTES_PER_S_MIN = 2048;
+const COPIED_BYTES_PER_S = 16_384;
+const PIECE_BYTES = 32_768;
 /** The settings of a static origin, from `medlock web-app`. No link or node can change them. */
 const site = document.getElementById("site")?.dataset;
 export const NODES = site?.nodes?.split(" ") ?? [];
@@ -36,6 +40,78 @@ export function invitingNode() {
   return named || ownNode();
 }
 
+/** A time limit that aborts its signal when a transfer stops making progress (ADR 0069). */
+class Progress extends AbortController {
+  #dueMs = 0;
+  #timer = 0;
+
+  allow(/** @type {number} */ ms) {
+    this.end();
+    this.#dueMs = performance.now() + ms;
+    this.#timer = setTimeout(() => this.abort(), ms);
+  }
+
+  record(/** @type {number} */ size) {
+    const leftMs = this.#dueMs - performance.now() + (1000 * size) / BYTES_PER_S_MIN;
+    this.allow(Math.min(leftMs, PAUSE_MS_MAX));
+  }
+
+  end() {
+    clearTimeout(this.#timer);
+  }
+}
+
+/**
+ * Sends a large body with XMLHttpRequest, because `fetch` does not report an upload's progress.
+ * @param {string} url @param {RequestInit} options @param {Progress} progress
+ * @returns {Promise<Response>}
+ */
+async function upload(url, { method = "POST", headers, body }, progress) {
+  const call = new XMLHttpRequest();
+  call.open(method, url);
+  call.responseType = "arraybuffer";
+  new Headers(headers).forEach((value, name) => call.setRequestHeader(name, value));
+  for (const direction of [call.upload, call]) {
+    let before = 0;
+    direction.onprogress = (/** @type {ProgressEvent} */ { loaded }) => {
+      progress.record(loaded - before);
+      before = loaded;
+    };
+  }
+  // Buffers may still hold the body, and a gateway is silent while the validators copy it.
+  call.upload.onload = ({ total }) =>
+    progress.allow(PAUSE_MS_MAX + (1000 * total) / COPIED_BYTES_PER_S);
+  progress.signal.onabort = () => call.abort();
+  await new Promise((resolve, reject) => {
+    call.onload = resolve;
+    call.onerror = call.onabort = reject;
+    call.send(/** @type {XMLHttpRequestBodyInit} */ (body));
+  }).finally(() => progress.end());
+  const lines = call.getAllResponseHeaders().matchAll(/^(.+?): (.*)$/gm);
+  return new Response(call.response?.byteLength ? call.response : null, {
+    status: call.status,
+    headers: Object.fromEntries([...lines].map((line) => line.slice(1))),
+  });
+}
+
+/** Fetches for as long as there is progress. @param {string} url @param {RequestInit} options */
+async function transfer(url, options) {
+  const progress = new Progress();
+  progress.allow(PAUSE_MS_MAX);
+  const body = /** @type {any} */ (options.body);
+  if ((body?.length ?? body?.size) > PIECE_BYTES) return upload(url, options, progress);
+  const response = await fetch(url, { ...options, signal: progress.signal });
+  if (response.status !== 200) return response;
+  const counter = new TransformStream({
+    transform(chunk, output) {
+      progress.record(chunk.length);
+      output.enqueue(chunk);
+    },
+    flush: () => progress.end(),
+  });
+  return new Response(response.body?.pipeThrough(counter), response);
+}
+
 /**
  * Returns the node's response. Throws a `Problem` on an error response or a timeout.
  * @param {string} path Begins with a slash.
@@ -44,7 +120,7 @@ export function invitingNode() {
 export async function request(path, options = {}, node = ownNode()) {
   let response;
   try {
-    response = await fetch(node + path, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options });
+    response = await (options.signal ? fetch : transfer)(node + path, options);
   } catch (cause) {
     throw new Problem("node.unreachable", { cause });
   }

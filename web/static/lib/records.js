@@ -121,8 +121,7 @@ export class RecordReader {
   async #attachment({ id, attachment, record: { content } }) {
     // A download names no patient, so ask whether the proxy's appointment is still active.
     if (!attachment && !this.isSelf) await this.session.get(`/v1/records/${id}`);
-    if (!attachment)
-      return this.session.attachment(content.ciphertext, { ...this.options, signal: null });
+    if (!attachment) return this.session.attachment(content.ciphertext, this.options);
     const raw = fromBase64url(attachment);
     if (!(await isHashOf(content.ciphertext, raw))) throw new Problem("content.tampered");
     return raw;

@@ -49,7 +49,7 @@ class Trial:
         return self.is_lost(frame)
 
     def slow_down(self) -> None:
-        self.simulation.network.conditions.link_ms_per_mb = 50_000
+        self.simulation.network.conditions.link_ms_per_mb = 100_000
 
     def note(self, number: str = "1", data: str = DATA, owner: str = "") -> dict[str, Any]:
         return {
