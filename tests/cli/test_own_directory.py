@@ -38,6 +38,7 @@ BY_ADMINISTRATORS = {
         "node declare-storage",
         "quorum install",
         "quorum sign",
+        "supply claim",
     ),
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
     *("consortium organization rotate-key", "consortium proposal vote"),

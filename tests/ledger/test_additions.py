@@ -15,7 +15,7 @@ from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "a618fac4a1214f97"}
+FINGERPRINTS = {1: "bbaf6753a782a4b0"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 

@@ -27,6 +27,7 @@ from testnet.goods.events import Event
 from tests.cli.supply_commands import EXPIRY, PRODUCT, SupplyCommands
 from tests.support import outsiders
 from tests.support.outsiders import AT_MS, CUSTOMER, STRANGER
+from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 
 US = "hospital-a"
@@ -182,7 +183,7 @@ def test_a_shipment_is_a_repeat_after_its_destination_changes_hands(cli: SupplyC
 def test_other_event_under_a_substitutes_id_is_not_a_recording(cli: SupplyCommands) -> None:
     given = events_about(cli.delivered()[0])["give"] | {"eventID": "urn:own:given"}
     parsed = parse_document(cli.document(given).read_bytes()).events
-    (planned,) = plan(parsed, CaptureOptions(), new_wallet("service", US, os.urandom))
+    (planned,) = plan(parsed, CaptureOptions(), new_wallet("service", US, random_bytes))
     for each in recordings(planned, "supply.no_tag", {}, AT_MS):
         other = given | {"eventID": each.id, "bizStep": "inspecting", "disposition": "active"}
         cli.capture(f"{US}-administrator", other)

@@ -26,7 +26,13 @@ AT_MS = 1_700_000_000_000
 MANUFACTURER = ("--as", "manufacturer-administrator")
 WALLETS = ("hospital-a", "manufacturer-administrator", "hospital-a-administrator")
 SUPPLY = [name for name in COMMANDS if name.startswith("supply ")]
-NOT_RUN = {"supply product share", "supply count", "supply shipment file", "supply recall open"}
+NOT_RUN = {
+    "supply claim",
+    "supply product share",
+    "supply count",
+    "supply shipment file",
+    "supply recall open",
+}
 """Commands that need other goods or a gateway, or that read back what they committed."""
 
 
