@@ -77,9 +77,9 @@ def _claim_goods(context: EventContext, lacking: dict[str, str]) -> Tally:
     goods = Tally()
     context.each(context.action.items, "items", partial(_claim_item, context, goods))
     for index, quantity in enumerate(context.action.quantities):
-        code = vouching.refusal(context, quantity.item_class)
-        if code and quantity.item_class not in lacking and _shortfall(context, quantity) > 0:
-            raise Rejected(code, f"quantities[{index}].item_class")
+        error = vouching.refusal(context, quantity.item_class, f"quantities[{index}].item_class")
+        if error and quantity.item_class not in lacking and _shortfall(context, quantity) > 0:
+            raise error
         if millionths(quantity.amount) > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
         if not gtin_of(quantity.item_class):
@@ -98,8 +98,8 @@ def _claim_item(context: EventContext, goods: Tally, item: str) -> None:
             vouching.check_own(context, found)
     elif not gtin:
         label(context, item)
-    elif code := vouching.refusal(context, class_of(gtin, context.action.lot)):
-        raise Rejected(code)
+    elif error := vouching.refusal(context, class_of(gtin, context.action.lot)):
+        raise error
     if gtin:
         goods.count(class_of(gtin, context.action.lot))
 

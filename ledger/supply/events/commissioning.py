@@ -254,8 +254,8 @@ class _Commissioner:
             rest = amount_of(vouching.take_exported_amount(self._context, quantity), amount.unit)
             if rest is None:
                 return
-            if code := vouching.refusal(self._context, item_class):
-                raise Rejected(code, f"{field}.item_class")
+            if error := vouching.refusal(self._context, item_class, f"{field}.item_class"):
+                raise error
             amount = rest
         self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
@@ -292,8 +292,8 @@ class _Commissioner:
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)
         assert product is not None, "a lot's product is missing from the state"
-        if context.action.vouched and (code := vouching.refusal(context, item_class)):
-            raise Rejected(code)
+        if context.action.vouched and (error := vouching.refusal(context, item_class)):
+            raise error
         if product.packs_expire and (context.action.lot is None or lot.expires_ms is None):
             raise Rejected("supply.no_expiry", "lot")
         pack = _new_item(context, item_class, History((context.number,), 0))

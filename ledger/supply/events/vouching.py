@@ -54,13 +54,15 @@ def check_label(context: EventContext, item: str) -> None:
         raise Rejected("supply.foreign_prefix")
 
 
-def refusal(context: EventContext, item_class: str) -> str | None:
-    """Returns a rejection code if no new goods of a lot may come from outside the consortium,
+def refusal(context: EventContext, item_class: str, field: str = "") -> Rejected | None:
+    """Returns the rejection if no new goods of a lot may come from outside the consortium,
     because its manufacturer commissioned it, or does not let others bring in the product."""
     lot, product = lot_of(context.state, item_class), product_of(context.state, item_class)
     if lot is not None and lot.from_manufacturer:
-        return "supply.not_manufacturer"
-    return None if product is None or product.intake else "supply.intake_not_allowed"
+        return Rejected("supply.not_manufacturer", field)
+    if product is not None and not product.intake:
+        return Rejected("supply.intake_not_allowed", field)
+    return None
 
 
 def add_product(context: EventContext, gtin: str) -> ProductEntry:
