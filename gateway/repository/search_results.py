@@ -166,11 +166,14 @@ async def open_and_index(context: Context, records: Sequence[bytes]) -> dict[byt
         opened = context.omitted.keep_opened(zip(records, outcomes, strict=True))
         await index_opened(context, tuple(opened.values()))
         found |= opened
-        if not opened:
-            break
         # Records that exceeded the size limit of one read are opened in the next round.
-        pairs = zip(records, outcomes, strict=True)
+        pairs = list(zip(records, outcomes, strict=True))
         records = [record for record, outcome in pairs if isinstance(outcome, TooLarge)]
+        if not opened:  # Only the owners who have not had their turn are worth another round.
+            tried = {owner_of(it) for it, outcome in pairs if not isinstance(outcome, TooLarge)}
+            if not tried:
+                break
+            records = [each for each in records if owner_of(each) not in tried]
     return found
 
 
@@ -230,15 +233,17 @@ async def opened_for(
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
     """Decrypts and indexes the records that a search names (`scope`), unless they are indexed.
     Returns (the decrypted records by id, the access decision for each patient that was denied)."""
-    opened: dict[bytes, Opened] = {}
+    missing: list[bytes] = []
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
         try:
-            opened |= await open_missing(context, owner)
+            missing += await context.in_search_thread(partial(context.missing, owner))
         except Denied as denied:
             denials.append(denied.decision)
         except (Unknown, Erased):
             continue
+    # One read covers all owners, because each read waits for its keys while an author is down.
+    opened = await open_and_index(context, missing)
     missing = [record for record in scope.records if record not in opened]
     if missing:
         known = await context.in_thread(lambda: context.store.record_index.known(scope.records))

@@ -10,13 +10,16 @@ import pytest
 from client.builder import Provision
 from gateway.fhir.search.parameters import parameters_of
 from gateway.index.search import search
+from gateway.records import reading
 from gateway.records.permissions import Permissions
 from gateway.repository import everything
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.person import PatientMerge, PatientSeparate
+from ledger.schema.record import RECORD
+from ledger.state import decoded
 from tests.gateway.fhir.http.subjects import about, owner, to, write
-from tests.gateway.http.harness import Harness, Hospital, Reply, observation, patient
+from tests.gateway.http.harness import Harness, Hospital, Reply, hide, observation, patient
 
 NUMBER = "urn:hospital-a|Liz-2"
 DETAILS = (f"identifier={NUMBER}", "family=Newname", "given=Anna&{0}family=Newname")
@@ -235,6 +238,38 @@ async def test_erasing_a_merged_duplicate_leaves_the_rest_of_the_record(harness:
     for path in (f"/AllergyIntolerance?patient={new}", f"/{new}/$everything", f"/{new}/$summary"):
         reply = await harness.a.get(path)
         assert allergy.partition("/")[2] in str(reply.resources), (path, reply.body)
+
+
+async def test_a_search_asks_for_all_patients_keys_at_once(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    both = await two_patients(harness)
+    await write(harness, *map(observation, both))
+    logger = harness.b.gateway.reader.access_logger
+    log = create_autospec(logger.log, side_effect=logger.log)
+    monkeypatch.setattr(logger, "log", log)
+    reply = await harness.b.get(f"/Observation?patient={','.join(both)}")
+    assert len(reply.resources) == 2
+    (claims,) = log.call_args_list[0].args
+    assert {each.patient.hex() for each in claims} == set(map(owner, both))
+
+
+async def test_one_patients_unavailable_records_do_not_crowd_out_anothers(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    both = await two_patients(harness)
+    path = f"/Observation?patient={','.join(both)}"
+    await harness.b.get(path)
+    lost, _ = await write(harness, *map(observation, both))
+    chain = harness.b.gateway.chain
+    entry = RECORD.get(decoded(chain.state), bytes.fromhex(lost.partition("/")[2]))
+    assert entry is not None
+    assert entry.content is not None
+    hide(harness, monkeypatch, entry.content.ciphertext)
+    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", chain.content_size(entry))
+    reply = await harness.b.get(path)
+    assert is_incomplete(reply)
+    assert reply.document["total"] == 1
 
 
 async def test_later_pages_fetch_what_the_index_lacks(harness: Harness) -> None:
