@@ -25,7 +25,10 @@ SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 class Submission:
     """A transaction that a client submitted to a node.
 
-    `state` is `unknown` if the node stopped, or hit a disk error after it admitted the transaction.
+    `state` is `acknowledged` only if the transaction took effect. It is `rejected` if the node
+    refused it or it failed in its block, and `unknown` if the node could not follow it to the end,
+    in which case it may still commit. `error` says why. `place` is set once there is a receipt,
+    which a transaction that failed in its block also has.
     """
 
     node: str
@@ -85,14 +88,21 @@ class Clients:
             return
         try:
             place = await backend.committed(submission.id, RECEIPT_TIMEOUT_S)
-        except (InvalidMessage, Rejected, Busy) as error:
+        except (InvalidMessage, Rejected) as error:
             submission.state, submission.error = "rejected", error.code
+            return
+        except Busy as error:  # Other nodes may still have the transaction.
+            submission.state, submission.error = "unknown", error.code
             return
         except (OSError, StoreProblem) as problem:
             submission.state, submission.error = "unknown", str(problem)
             return
         if place is not None:
-            submission.state, submission.place = "acknowledged", place
+            submission.place = place
+            if place.result.ok:
+                submission.state = "acknowledged"
+            else:
+                submission.state, submission.error = "rejected", place.result.code
             self._acknowledged(submission, place)
 
     @staticmethod
@@ -114,7 +124,7 @@ class Clients:
             process.tasks.remove(task)
         failure = None if task.cancelled() else task.exception()
         if submission.state == "pending":
-            submission.state = "unknown"
+            submission.state, submission.error = "unknown", "the node did not respond"
         if failure is not None and process.alive:
             height = process.node.engine.replica.height
             description = f"a client raised {type(failure).__name__}: {failure}"

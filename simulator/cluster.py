@@ -137,6 +137,13 @@ class ParameterHistory:
         return self.at(min(height, activation.decided)).rules_version
 
 
+class Machines(dict[str, Machine]):
+    """A cluster's machines by name. Looking up an unknown name raises `ValueError`."""
+
+    def __missing__(self, name: str) -> Machine:
+        raise ValueError(f"there is no node named {name!r}; use one of {', '.join(self)}")
+
+
 class Cluster:
     """The base class of `Simulation`, which lets checkers and adversaries inspect the network."""
 
@@ -159,7 +166,7 @@ class Cluster:
         self.genesis = self.consortium.genesis
         self.validators = ValidatorHistory(self.genesis)
         self.parameters = ParameterHistory(self.genesis)
-        self.machines: dict[str, Machine] = {}
+        self.machines = Machines()
         self.violation: Violation | None = None
 
     @property

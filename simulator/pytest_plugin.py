@@ -1,4 +1,4 @@
-"""The pytest plugin that provides `medlock_network`. See docs/testing-on-medlock.md.
+"""The pytest plugin that provides `medlock_simulation`. See docs/simulator.md.
 
 pytest loads this module in every project that has Medlock installed, so it must not import anything
 heavy or affect tests that do not use the fixture.
@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
-    from simulator.pytest_network import MedlockNetwork
+    from simulator.async_simulation import AsyncSimulation
 
-FIXTURE: Final = "medlock_network"
+FIXTURE: Final = "medlock_simulation"
 N_DEFAULT: Final = 4
 MARKER: Final = (
-    "medlock(n=4, seed=0, seeds=0, within_s=3600): configures `medlock_network` with its size, "
+    "medlock_simulation(n=4, seed=0, seeds=0, within_s=3600): sets the simulation's size, "
     "its seed or number of seeds, and the test's time limit in virtual seconds"
 )
 _OPTIONS: Final = frozenset({"n", "seed", "seeds", "within_s"})
@@ -28,10 +28,13 @@ _OPTIONS: Final = frozenset({"n", "seed", "seeds", "within_s"})
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("medlock", "simulated Medlock networks")
     group.addoption(
-        "--medlock-seed", type=int, metavar="SEED", help="use this seed for medlock_network"
+        "--medlock-seed", type=int, metavar="SEED", help="use this seed for medlock_simulation"
     )
     group.addoption(
-        "--medlock-seeds", type=int, metavar="N", help="run medlock_network tests with seeds 1 to N"
+        "--medlock-seeds",
+        type=int,
+        metavar="N",
+        help="run medlock_simulation tests with seeds 1 to N",
     )
 
 
@@ -52,7 +55,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
-    """Makes async `medlock_network` tests synchronous so that asyncio plugins leave them alone."""
+    """Makes the fixture's async tests synchronous so that asyncio plugins leave them alone."""
     items = yield
     for item in items if isinstance(items, list) else [items]:
         is_ours = isinstance(item, pytest.Function) and FIXTURE in item.fixturenames
@@ -64,16 +67,16 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
 def _driven(test: Callable[..., Any]) -> Callable[..., None]:
     @functools.wraps(test)
     def drive(*arguments: Any, **fixtures: Any) -> None:
-        network: MedlockNetwork = fixtures[FIXTURE]
+        network: AsyncSimulation = fixtures[FIXTURE]
         network.drive(test(*arguments, **fixtures))
 
     return drive
 
 
 @pytest.fixture
-def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
+def medlock_simulation(request: pytest.FixtureRequest) -> Iterator[AsyncSimulation]:
     """Provides a simulated network whose nodes are all running and connected."""
-    from simulator.pytest_network import MedlockNetwork  # noqa: PLC0415 - only where it is used
+    from simulator.async_simulation import AsyncSimulation  # noqa: PLC0415 - slow to import
 
     if not inspect.iscoroutinefunction(inspect.unwrap(request.function)):
         raise pytest.UsageError(
@@ -87,7 +90,7 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
     else:
         seed = options.get("seed", 0) if option is None else option
         reproduce += f" --medlock-seed {seed}"
-    with MedlockNetwork(
+    with AsyncSimulation(
         options.get("n", N_DEFAULT),
         seed,
         within_s=options.get("within_s", 3_600.0),
@@ -97,8 +100,8 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
 
 
 def _marker_options(node: pytest.Item | pytest.Function) -> dict[str, Any]:
-    """Returns the keyword arguments of the `@pytest.mark.medlock` that applies to a test."""
-    marker = node.get_closest_marker("medlock")
+    """Returns the keyword arguments of a test's `medlock_simulation` marker."""
+    marker = node.get_closest_marker(FIXTURE)
     if marker is None:
         return {}
     unknown = sorted(set(marker.kwargs) - _OPTIONS)

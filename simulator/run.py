@@ -317,6 +317,7 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
         simulation,
         lambda: (
             submission.state == "rejected"
+            or submission.error == "mempool.dropped"
             or (submission.state == "pending" and simulation.signing_ms(core[0]) >= end_ms)
             or (
                 submission.state != "pending"

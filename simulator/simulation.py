@@ -18,7 +18,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import pairwise, permutations
 from types import TracebackType
-from typing import Final, Literal
+from typing import Final, Literal, get_args
 
 from chain.genesis import Parameters
 from consensus.messages import Packet, ViewChange
@@ -161,6 +161,9 @@ class Simulation(Cluster):
 
     def start(self, *names: str) -> None:
         """Starts the given machines, by default all stopped ones. A failed start does not raise."""
+        for name in names:
+            if self.machines[name].process is not None:
+                raise ValueError(f"{name} is already running; crash it before you restart it")
         for name in names or [each for each in self.names if each not in self.running]:
             self._start(self.machines[name])
 
@@ -232,7 +235,10 @@ class Simulation(Cluster):
     def crash(self, name: str, loss: Loss = "lost") -> None:
         """Cuts a machine's power. `loss` says if unsynced writes are `kept`, `lost` or `torn`."""
         machine = self.machines[name]
-        assert machine.process is not None, f"{name} is already down"
+        if machine.process is None:
+            raise ValueError(f"{name} is already down; restart it first")
+        if loss not in get_args(Loss):
+            raise ValueError(f"{loss!r} is not a kind of data loss; use kept, lost or torn")
         machine.process.power.on = False
         self._loss[name] = loss
         self._cut(machine)
@@ -365,9 +371,11 @@ class Simulation(Cluster):
 
         A machine in no group is isolated. Connections time out, or break immediately if `abrupt`.
         """
-        group_of = {name: index for index, group in enumerate(groups) for name in group}
-        unknown = sorted(set(group_of) - set(self.names))
-        assert not unknown, f"no such machine: {unknown}"
+        group_of: dict[str, int] = {}
+        for index, group in enumerate(groups):
+            for name in group:
+                if group_of.setdefault(self.machines[name].name, index) != index:
+                    raise ValueError(f"{name} is in more than one group; list each node once")
         pairs = [
             (one, other)
             for one, other in permutations(self.names, 2)
@@ -442,6 +450,8 @@ class Simulation(Cluster):
         with the node's wall time, even if that is wrong.
         """
         if node is None:
+            if not self.running:
+                raise ValueError("all nodes are down; restart one before you submit a transaction")
             node = self.streams["clients"].choice(self.running)
         machine = self.machines[node]
         sender = machine.member
@@ -470,9 +480,9 @@ class Simulation(Cluster):
 
     @property
     def acknowledged(self) -> list[Submission]:
-        """The submissions of clients and administrators that have a receipt."""
+        """The submissions of clients and administrators that have a receipt, even of a failure."""
         submissions = [*self.submissions, *self.administrators.submissions]
-        return [each for each in submissions if each.state == "acknowledged"]
+        return [each for each in submissions if each.place is not None]
 
     # Time
 
@@ -492,9 +502,24 @@ class Simulation(Cluster):
         """Lets virtual time pass until `condition` is true. Raises `NotReached` after `within_s`,
         or `Violation` if an invariant is violated."""
         if not self._run(self.loop.now_us + round(within_s * 1e6), condition):
-            raise NotReached(
-                f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"
-            )
+            raise self.timeout_error(within_s)
+
+    def timeout_error(self, within_s: float) -> NotReached:
+        """Returns the error for a wait that timed out, with a note on which nodes are connected."""
+        error = NotReached(
+            f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"
+        )
+        for name, machine in self.machines.items():
+            if machine.process is None:
+                error.add_note(f"{name} is down")
+            else:
+                peers = ", ".join(machine.process.node.connected())
+                error.add_note(f"{name} reaches {peers or 'no other node'}")
+        error.add_note(
+            f"A block needs {self.validators.current.quorum} connected validators. If there are "
+            "fewer, call heal() or restart(). Otherwise, check the condition or raise within_s."
+        )
+        return error
 
     def _run(self, until_us: int, condition: Callable[[], bool] | None) -> bool:
         self._check()

@@ -131,6 +131,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
         del executor, func, args
         raise RuntimeError("threads cannot be used in a simulation")
 
+    def _refuse_sockets(self, *_: Any, **__: Any) -> Never:
+        raise RuntimeError(
+            "sockets cannot be used in a simulation, and its nodes have no addresses; "
+            "to connect a client to real nodes, use the medlock_network fixture"
+        )
+
+    getaddrinfo = sock_connect = create_connection = create_server = _refuse_sockets
+
     def pause(self, owner: Owner) -> None:
         """Suspends the callbacks of the simulated process `owner`."""
         owner.paused = True

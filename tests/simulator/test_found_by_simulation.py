@@ -126,7 +126,7 @@ def test_liveness_check_resubmits_a_transaction_that_a_future_block_expired() ->
         first, overtaken, again = simulation.submissions
         assert [each.state for each in (first, overtaken, again)] == [
             "acknowledged",
-            "rejected",
+            "unknown",
             "acknowledged",
         ]
 

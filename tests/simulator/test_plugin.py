@@ -1,16 +1,21 @@
-"""The `medlock_network` fixture, as used from separate projects."""
+"""The `medlock_simulation` fixture, as used from separate projects."""
 
+import math
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 # `pytester` runs projects in this process and unloads the modules that they import. Importing the
 # simulator here keeps it loaded, so that later projects do not get duplicate modules.
-import simulator.simulation  # noqa: F401
+import medlock
+from medlock.simulation import AsyncSimulation, NotReached
+from node.blocks import waiting
+from simulator.consortium import enroll_action
 
 pytest_plugins = ["pytester"]
-PAGE = Path(__file__).parents[2] / "docs" / "testing-on-medlock.md"
+PAGE = Path(__file__).parents[2] / "docs" / "simulator.md"
 
 
 def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple[str, ...]:
@@ -38,9 +43,9 @@ def test_works_in_strict_mode_and_without_an_asyncio_plugin(
     pytester: pytest.Pytester, mode: str
 ) -> None:
     source = """
-        async def test_it(medlock_network):
-            await medlock_network.advance(10)
-            assert medlock_network.now_s > 10
+        async def test_it(medlock_simulation):
+            await medlock_simulation.advance(10)
+            assert medlock_simulation.now_s > 10
     """
     pytester.runpytest(*project(pytester, source, mode)).assert_outcomes(passed=1)
 
@@ -63,10 +68,10 @@ def test_coexists_with_ordinary_asyncio_tests(pytester: pytest.Pytester) -> None
             assert type(asyncio.get_running_loop()).__name__ != "VirtualLoop"
 
         class TestVirtualTime:
-            async def test_half_a_minute(self, medlock_network, tmp_path):
+            async def test_half_a_minute(self, medlock_simulation, tmp_path):
                 async with asyncio.timeout(40):
-                    await asyncio.gather(asyncio.sleep(30), medlock_network.advance(20))
-                assert 30 <= medlock_network.now_s < 31
+                    await asyncio.gather(asyncio.sleep(30), medlock_simulation.advance(20))
+                assert 30 <= medlock_simulation.now_s < 31
 
         def test_plain():
             pass
@@ -101,10 +106,10 @@ def test_violation_fails_the_test_and_prints_how_to_reproduce_it(
         """
         import chain.validators
 
-        async def test_alone(medlock_network, monkeypatch):
+        async def test_alone(medlock_simulation, monkeypatch):
             monkeypatch.setattr(chain.validators, "quorum", lambda n: 1)
-            await medlock_network.submit("a")
-            await medlock_network.advance(10)
+            await medlock_simulation.submit("a")
+            await medlock_simulation.advance(10)
             raise RuntimeError("not reached")
         """,
     )
@@ -126,16 +131,16 @@ def test_failure_names_its_seed(pytester: pytest.Pytester) -> None:
         """
         import pytest
 
-        async def test_never(medlock_network):
-            await medlock_network.until(lambda: False, within_s=5)
+        async def test_never(medlock_simulation):
+            await medlock_simulation.until(lambda: False, within_s=5)
 
-        @pytest.mark.medlock(within_s=60)
-        async def test_endless(medlock_network):
+        @pytest.mark.medlock_simulation(within_s=60)
+        async def test_endless(medlock_simulation):
             while True:
-                await medlock_network.advance(1)
+                await medlock_simulation.advance(1)
 
-        async def test_rejected(medlock_network):
-            await medlock_network.acknowledged(await medlock_network.submit("a", raw=b"bad"))
+        async def test_rejected(medlock_simulation):
+            await medlock_simulation.acknowledged(await medlock_simulation.submit("a", raw=b"bad"))
         """,
     )
     result = pytester.runpytest(*arguments, "--medlock-seeds", "2")
@@ -160,11 +165,11 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
 
         @pytest.mark.parametrize("time", [1, 2])
         @pytest.mark.parametrize("seed", [1, 2])
-        async def test_it(medlock_network, seed, time):
-            await medlock_network.crash("d", "torn")
-            await medlock_network.acknowledged(await medlock_network.submit("a"))
-            trace = medlock_network.simulation.trace
-            hashes.setdefault(medlock_network.seed, set()).add(trace.hash)
+        async def test_it(medlock_simulation, seed, time):
+            await medlock_simulation.crash("d", "torn")
+            await medlock_simulation.acknowledged(await medlock_simulation.submit("a"))
+            trace = medlock_simulation.simulation.trace
+            hashes.setdefault(medlock_simulation.seed, set()).add(trace.hash)
 
         def test_hashes():
             assert [len(each) for each in hashes.values()] == [1, 1]
@@ -177,20 +182,20 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
 @pytest.mark.parametrize(
     ("source", "expected"),
     [
-        ("def test_it(medlock_network): pass", "*medlock_network needs an async test*"),
+        ("def test_it(medlock_simulation): pass", "*medlock_simulation needs an async test*"),
         (
             """
             import pytest
-            @pytest.mark.medlock(nodes=7)
-            async def test_it(medlock_network): pass
+            @pytest.mark.medlock_simulation(nodes=7)
+            async def test_it(medlock_simulation): pass
             """,
-            "*the marker medlock(n=4, seed=0, seeds=0, within_s=3600), got*nodes*",
+            "*the marker medlock_simulation(n=4, seed=0, seeds=0, within_s=3600), got*nodes*",
         ),
         (
             """
             import pytest
-            @pytest.mark.medlock(n=35)
-            async def test_it(medlock_network): pass
+            @pytest.mark.medlock_simulation(n=35)
+            async def test_it(medlock_simulation): pass
             """,
             "*needs 1 to 34 members*",
         ),
@@ -202,3 +207,78 @@ def test_misuse_is_reported_clearly(pytester: pytest.Pytester, source: str, expe
     assert result.ret != 0
     result.assert_outcomes(passed=0, failed=0, errors=1)
     result.stdout.fnmatch_lines([expected])
+
+
+async def test_a_transaction_that_fails_in_its_block_is_rejected(
+    medlock_simulation: AsyncSimulation,
+) -> None:
+    network = medlock_simulation
+    await network.partition({"a", "b"}, {"c", "d"})
+    enrollment = enroll_action(b"one and the same")
+    both = [await network.submit("a", raw=network.transaction("a", enrollment)) for _ in range(2)]
+    await network.advance(1)
+    await network.heal()
+    await network.until(lambda: all(each.state != "pending" for each in both))
+    winner, loser = sorted(both, key=lambda each: each.state)
+    await network.acknowledged(winner)
+    with pytest.raises(NotReached, match=r"rejected: principal\.exists"):
+        await network.acknowledged(loser)
+    assert not network.has("a", loser)
+    assert loser in network.simulation.acknowledged, "its receipt must still be checked"
+
+
+async def test_a_transaction_that_may_still_commit_is_not_rejected(
+    medlock_simulation: AsyncSimulation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(waiting, "WAITERS_MAX", 0)
+    order = await medlock_simulation.submit("a")
+    await medlock_simulation.until(lambda: medlock_simulation.has("b", order))
+    assert (order.state, order.error) == ("unknown", "node.too_many_waiters")
+
+
+async def test_bad_input_names_the_cause_and_changes_nothing(
+    medlock_simulation: AsyncSimulation,
+) -> None:
+    network: Any = medlock_simulation
+    await network.crash("d")
+    unknown = "no node named 'x'; use one of a, b, c, d"
+    for method, arguments, message in [
+        ("status", ["x"], unknown),
+        ("crash", ["x"], unknown),
+        ("restart", ["d", "x"], unknown),
+        ("submit", ["x"], unknown),
+        ("transaction", ["x"], unknown),
+        ("has", ["x", await network.submit("d")], unknown),
+        ("partition", [{"a"}, {"x"}], unknown),
+        ("partition", [{"a", "b"}, {"b", "c"}], "b is in more than one group"),
+        ("crash", ["d"], "d is already down"),
+        ("crash", ["a", "b"], "use kept, lost or torn"),
+        ("restart", ["d", "a"], "a is already running"),
+        ("until", [lambda: False, math.inf], "a finite number"),
+    ]:
+        with pytest.raises(ValueError, match=message):
+            await getattr(network, method)(*arguments)
+    assert network.simulation.running == ["a", "b", "c"]
+    await network.acknowledged(await network.submit("a"))
+
+
+async def test_failed_waits_and_starts_say_why(medlock_simulation: AsyncSimulation) -> None:
+    network = medlock_simulation
+    await network.crash("c")
+    await network.crash("d")
+    with pytest.raises(NotReached, match=r"(?s)a reaches b\n.*c is down.*needs 3 .*restart"):
+        await network.acknowledged(await network.submit("a"))
+    network.simulation.wipe("d")
+    network.simulation.fill_disk("d")
+    with pytest.raises(NotReached, match=r"d did not start.*space"):
+        await network.restart("d")
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_connecting_points_to_the_fixture_with_real_nodes(
+    medlock_simulation: AsyncSimulation, host: str
+) -> None:
+    with pytest.raises(RuntimeError, match="use the medlock_network fixture"):
+        async with medlock.connect(f"http://{host}:1") as client:
+            await client.get(medlock.endpoints.RECORD, bytes(16))
+    assert medlock_simulation.now_s < 5, "the client must not retry"

@@ -104,7 +104,11 @@ class UpgradeCoverageTracker(Observer):
         codes of its rejected transactions."""
         simulation = self.simulation
         votes = simulation.administrators.submissions
-        dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]
+        dropped = [
+            each
+            for each in simulation.submissions
+            if each.id and each.state == "rejected" and each.place is None
+        ]
         self._note(
             {
                 "not ready": any(each.error == "rules.not_ready" for each in votes),

@@ -1,9 +1,10 @@
-"""The async wrapper around `Simulation` that the `medlock_network` pytest fixture provides.
+"""The async wrapper around `Simulation` that the `medlock_simulation` pytest fixture provides.
 
 The test runs as a task on the virtual event loop, so every `await` lets virtual time pass.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Coroutine
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from simulator.runtime.disk import Loss
 from simulator.simulation import WAIT_S, NotReached, Simulation
 
 POLL_S: Final = 0.01
-"""How often `MedlockNetwork.until` checks its condition, in virtual seconds."""
+"""How often `AsyncSimulation.until` checks its condition, in virtual seconds."""
 CONNECTED_S: Final = 5.0
 LAST_EVENTS: Final = 20
 
@@ -38,7 +39,7 @@ class NodeStatus:
     peers: tuple[str, ...] = ()
 
 
-class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
+class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
     """A simulated network of `n` nodes named `a`, `b` and so on. It is deterministic per seed."""
 
     def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
@@ -90,8 +91,14 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         )
 
     def has(self, name: str, submission: Submission) -> bool:
-        """Returns whether node `name` is running and has committed the transaction."""
-        return submission.id != b"" and self.simulation.has_transaction(name, submission.id)
+        """Returns whether node `name` is running and the transaction has taken effect there."""
+        process = self.simulation.machines[name].process
+        position = self.simulation.position(name, submission.id) if submission.id else None
+        if process is None or position is None:
+            return False
+        height, index = position
+        results = process.store.results(height)
+        return results is not None and results[index].ok
 
     async def partition(self, *groups: Collection[str], abrupt: bool = False) -> None:
         """Replaces any partition with one in which each node reaches only its own group.
@@ -108,14 +115,20 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
-        """Starts the nodes named in the arguments, by default all stopped ones."""
+        """Starts the nodes named in the arguments, by default all stopped ones. Raises
+        `NotReached` if one fails to start."""
         self.simulation.start(*names)
+        for name in names or self.names:
+            if name not in self.simulation.running:
+                last = [each for each in self.simulation.trace.last() if each.node == name][-1]
+                raise NotReached(f"{name} did not start ({last.note}); remove that fault first")
 
     def transaction(self, member: str, *actions: Action) -> bytes:
         """Returns a transaction signed by `member`, with the actions passed as further arguments.
         By default, it has one action, which registers a new principal."""
         at_ms = self.simulation.signing_ms(*self.simulation.running)
-        return self.simulation.consortium.transaction(member, at_ms, *actions)
+        sender = self.simulation.machines[member].member
+        return self.simulation.consortium.transaction(sender, at_ms, *actions)
 
     async def submit(
         self,
@@ -132,7 +145,8 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         return self.simulation.submit(node, raw=raw, attachments=attachments)
 
     async def acknowledged(self, submission: Submission, within_s: float = WAIT_S) -> Submission:
-        """Waits for a transaction's receipt. Raises `NotReached` on a timeout or a rejection."""
+        """Waits until a transaction has taken effect. Raises `NotReached` on a timeout, a rejection
+        or an unknown outcome."""
 
         def is_over() -> bool:
             return submission.state != "pending"
@@ -148,12 +162,12 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     async def until(self, condition: Callable[[], bool], within_s: float = WAIT_S) -> None:
         """Lets virtual time pass until `condition` is true. Raises `NotReached` on a timeout."""
+        if not math.isfinite(within_s):
+            raise ValueError("this wait might never end; pass a finite number as within_s")
         end_s = self.now_s + within_s
         while not condition():
             if self.now_s >= end_s:
-                raise NotReached(
-                    f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"
-                )
+                raise self.simulation.timeout_error(within_s)
             await asyncio.sleep(POLL_S)
 
     def drive(self, test: Coroutine[Any, Any, object]) -> None:
