@@ -1,6 +1,6 @@
 """The interface through which the HTTP API and the gateway use a node."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
@@ -205,12 +205,6 @@ class Backend(Protocol):
 
         Raises `NotReady` if the node could not vote on the next block.
         """
-
-    def cut_links(self, members: Collection[str]) -> None:
-        """Drops and blocks connections to `members`. For development only."""
-
-    def heal_links(self) -> None:
-        """Allows the connections that `cut_links` has blocked. For development only."""
 
 
 async def is_current(confirm_current: Callable[[], Awaitable[bool]]) -> bool:

@@ -1,4 +1,4 @@
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final, TypeVar, cast
@@ -342,9 +342,3 @@ class NodeBackend:
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
         return self._node.readiness()
-
-    def cut_links(self, members: Collection[str]) -> None:
-        self._node.parts.mesh.cut(members)
-
-    def heal_links(self) -> None:
-        self._node.parts.mesh.heal()

@@ -63,8 +63,6 @@ class Connection:
         self.clock_offset_ms: int | None = None
         """How far the peer's wall clock is ahead of this node's, according to its last reply to a
         ping."""
-        self.delay_s = 0.0
-        """An artificial delay for outgoing frames, for development."""
         self.ended: str | None = None
         self.fault: InvalidMessage | None = None
         self.outbox = Outbox(limits.queue_bytes_max(channel))
@@ -82,6 +80,7 @@ class Connection:
         self._ping_sent = self.since
         self._ping_open = False
         self._ping_count = 0
+        self._delay_s = 0.0
         self._probe_from: float | None = None
         self._writing_since: float | None = None
 
@@ -92,7 +91,7 @@ class Connection:
         assert size <= self._limits.frame_bytes_max(self.channel), "the frame is too large"
         if self.ended is not None:
             return False
-        if not self.outbox.put(frame, self._due_s(), droppable=droppable):
+        if not self.outbox.put(frame, self._queued_s(), droppable=droppable):
             if self.channel is Channel.CONSENSUS:
                 self.close("queue full")
             return False
@@ -107,6 +106,11 @@ class Connection:
             self.fault = fault
             self._close_code = CLOSE_POLICY if fault else CLOSE_GOING_AWAY
         self._closing.set()
+
+    def delay(self, seconds: float) -> None:
+        """Sets an artificial delay for outgoing frames, including those that are being delayed."""
+        self._delay_s = seconds
+        self._wake.set()
 
     def probe(self) -> None:
         """Pings the peer to test the connection, which is closed if nothing arrives in time."""
@@ -186,7 +190,7 @@ class Connection:
     async def _received(self, kind: int, payload: bytes) -> None:
         if kind == frames.PING:
             pong = payload + self._wall_ms().to_bytes(CLOCK_BYTES, "big")
-            if not self.outbox.put_control((frames.PONG, pong), self._due_s()):
+            if not self.outbox.put_control((frames.PONG, pong), self._queued_s()):
                 self.close("queue full")
             self._wake.set()
         elif kind == frames.PONG:
@@ -217,7 +221,8 @@ class Connection:
         loop = asyncio.get_running_loop()
         limits = self._limits
         while self.ended is None:
-            ready = self.outbox.take(loop.time(), limits.batch_bytes_max, limits.batch_frames_max)
+            until_s = loop.time() - self._delay_s
+            ready = self.outbox.take(until_s, limits.batch_bytes_max, limits.batch_frames_max)
             if ready:
                 for raw in frames.split(frames.encode(ready, self.version), self.version):
                     self._writing_since = self._clock()
@@ -225,17 +230,19 @@ class Connection:
                     self.bytes_out += len(raw)
                 self._writing_since = None
                 continue
-            due_s = self.outbox.next_due_s()
-            if due_s is not None:
-                await asyncio.sleep(max(0.0, due_s - loop.time()))
-                continue
             self._wake.clear()
-            await self._wake.wait()
+            oldest_s = self.outbox.oldest_s()
+            if oldest_s is None:
+                await self._wake.wait()
+            else:
+                timer = loop.call_at(oldest_s + self._delay_s, self._wake.set)
+                await self._wake.wait()
+                timer.cancel()
 
     def _ping(self) -> None:
         self._ping_count += 1
         token = self._ping_count.to_bytes(PING_TOKEN_BYTES, "big")
-        if self.outbox.put_control((frames.PING, token), self._due_s()):
+        if self.outbox.put_control((frames.PING, token), self._queued_s()):
             self._ping_sent = self._clock()
             self._ping_open = True
             self._wake.set()
@@ -253,5 +260,5 @@ class Connection:
             self.clock_offset_ms = remote_ms - self._wall_ms()
             self._ping_open = False
 
-    def _due_s(self) -> float:
-        return asyncio.get_running_loop().time() + self.delay_s if self.delay_s else 0.0
+    def _queued_s(self) -> float:
+        return asyncio.get_running_loop().time() if self._delay_s else 0.0

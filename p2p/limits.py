@@ -11,6 +11,8 @@ CONSENSUS_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (8 << 20) + 64
 BULK_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (1 << 20)
 """The largest frame on the bulk channel. It fits at least one block with its certificate."""
 HANDSHAKE_BYTES_MAX: Final = 1_024
+LATENCY_MS_MAX: Final = 5_000
+"""The longest delay that can be added to a link without making its peer appear silent."""
 PING_TOKEN_BYTES: Final = 8
 CLOCK_BYTES: Final = 8
 """The size of the timestamp in the reply to a ping: UTC milliseconds, big-endian."""

@@ -1,6 +1,6 @@
 """The interface between a node and its peers, implemented by real sockets and by the simulator."""
 
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
@@ -77,8 +77,6 @@ class NetworkEvents(Protocol):
 class Mesh(Protocol):
     """One node's connections to its peers."""
 
-    latency_s: float
-
     def set_members(self, peers: Sequence[PeerAddress]) -> None:
         """Sets the consortium's members. All other nodes are disconnected and no longer trusted."""
 
@@ -104,9 +102,3 @@ class Mesh(Protocol):
 
     def penalize(self, member: str, points: int, reason: str) -> None:
         """Adds penalty points. A peer with too many is temporarily banned."""
-
-    def cut(self, members: Collection[str]) -> None:
-        """Drops and blocks connections to `members`. For development only."""
-
-    def heal(self) -> None:
-        """Allows connections again to all members that were blocked to simulate a partition."""

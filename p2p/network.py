@@ -59,6 +59,7 @@ class _Peer:
     former_certificate: bytes | None = None
     """The old TLS certificate, accepted until `former_until_s` or the first use of the new one."""
     former_until_s: float = 0.0
+    delay_s: float = 0.0
 
     def connections(self) -> Iterator[Connection]:
         return (link.connection for link in self.links.values() if link.connection is not None)
@@ -103,7 +104,8 @@ class Network:
         self._tasks: asyncio.TaskGroup | None = None
         self._stopping = asyncio.Event()
         self._ended = asyncio.Event()
-        self._latency_s = 0.0
+        self.latency_s = 0.0
+        """An artificial delay on every link, for development. Set it before `run`."""
 
     @property
     def listening(self) -> tuple[str, int]:
@@ -115,18 +117,6 @@ class Network:
         """The number of inbound connections that were dropped before they sent a Hello, such as
         port scans."""
         return self._listener.refused_count
-
-    @property
-    def latency_s(self) -> float:
-        """An artificial delay for outgoing frames, for development."""
-        return self._latency_s
-
-    @latency_s.setter
-    def latency_s(self, seconds: float) -> None:
-        self._latency_s = seconds
-        for peer in self._peers.values():
-            for connection in peer.connections():
-                connection.delay_s = seconds
 
     async def start(self) -> None:
         """Binds the listening socket. Raises `OSError`."""
@@ -232,8 +222,17 @@ class Network:
             self._disconnect(self._peers[member], "cut")
         self._refresh_all()
 
+    def delay(self, members: Collection[str], seconds: float) -> None:
+        """Simulates slow links: delays frames to `members` by `seconds` more than `latency_s`."""
+        for member in members:
+            peer = self._peers[member]
+            peer.delay_s = seconds
+            for connection in peer.connections():
+                connection.delay(self.latency_s + seconds)
+
     def heal(self) -> None:
-        """Ends a simulated partition: unblocks all members and reconnects to them immediately."""
+        """Undoes `cut` and `delay`, and reconnects to all members immediately."""
+        self.delay(self._peers, 0.0)
         self._cut = frozenset()
         for peer in self._peers.values():
             for link in peer.links.values():
@@ -378,7 +377,7 @@ class Network:
             self._detach(old)
         link.connection = connection
         link.wanted.clear()
-        connection.delay_s = self._latency_s
+        connection.delay(self.latency_s + peer.delay_s)
         self._events.connected(connection.member, connection.channel)
         return True
 

@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -29,6 +29,7 @@ from node.operator.errors import (
     OperatorError,
 )
 from node.operator.own_certificate import OwnCertificate
+from p2p.limits import LATENCY_MS_MAX
 from testnet.processes import (
     console_tail,
     kill,
@@ -211,12 +212,36 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
         for group in whole
         for name in group
     }
-    await asyncio.gather(*(_cut(testnet, name, others) for name, others in cuts.items()))
+    bodies = {name: {"cut": sorted(others)} for name, others in cuts.items()}
+    await _post_to_each(testnet, "/v1/dev/links", bodies)
     return whole
 
 
+async def set_latency(testnet: Testnet, ms: int, names: Sequence[str] = ()) -> None:
+    """Delays every message to or from the nodes in `names` (default: all) by `ms` milliseconds, so
+    a round trip takes twice as long as that. Other links keep their delays, and clients have none.
+
+    Only running nodes delay what they send, until `heal` or a restart. Raises `InvalidArgument` or
+    `UnknownNode`.
+    """
+    if type(ms) is not int or not 0 <= ms <= LATENCY_MS_MAX:
+        raise InvalidArgument(
+            f"invalid latency {ms!r}: expected 0 to {LATENCY_MS_MAX:,} whole milliseconds",
+            fix="pass a latency in that range, or use a partition to stop all messages",
+        )
+    everyone = {node.name for node in testnet.nodes}
+    slow = {testnet.node(name).name for name in names} or everyone
+    bodies = {
+        name: {"members": sorted(everyone - {name} if name in slow else slow), "latency_ms": ms}
+        for name in everyone
+    }
+    await _post_to_each(testnet, "/v1/dev/links/latency", bodies)
+
+
 async def heal(testnet: Testnet) -> None:
-    await asyncio.gather(*(_heal(testnet, node.name) for node in testnet.nodes))
+    """Undoes `partition` and `set_latency` on the running nodes."""
+    call = Request("DELETE", "/v1/dev/links")
+    await asyncio.gather(*(_call_development_api(testnet, it.name, call) for it in testnet.nodes))
 
 
 def purge(testnet: Testnet) -> None:
@@ -286,23 +311,21 @@ async def _node_status(testnet: Testnet, node: TestnetNode) -> NodeStatus:
     return NodeStatus(node, running.pid, state, document["height"], document["block_hash"])
 
 
-async def _cut(testnet: Testnet, name: str, others: Sequence[str]) -> None:
-    if process_state(testnet.directory(name))[0] != "running":
-        return
-    body = json.dumps({"cut": sorted(others)}).encode()
-    headers = {"Content-Type": "application/json"}
-    await _call_development_api(testnet, name, Request("POST", "/v1/dev/links", {}, body, headers))
+async def _post_to_each(testnet: Testnet, path: str, bodies: Mapping[str, object]) -> None:
+    """Posts to the development endpoint `path`. `bodies` maps node names to JSON documents."""
 
+    async def post(name: str) -> None:
+        body, headers = json.dumps(bodies[name]).encode(), {"Content-Type": "application/json"}
+        await _call_development_api(testnet, name, Request("POST", path, {}, body, headers))
 
-async def _heal(testnet: Testnet, name: str) -> None:
-    if process_state(testnet.directory(name))[0] != "running":
-        return
-    await _call_development_api(testnet, name, Request("DELETE", "/v1/dev/links"))
+    await asyncio.gather(*map(post, bodies))
 
 
 async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
     """Sends the API request `call` to an endpoint of node `name` that exists only in development
-    mode. Raises `NotADevelopmentNode` in any other mode."""
+    mode, if the node is running. Raises `NotADevelopmentNode` in any other mode."""
+    if process_state(testnet.directory(name))[0] != "running":
+        return
     try:
         async with operating(testnet, name) as transport:
             await transport.call(call)

@@ -44,6 +44,7 @@ from testnet.network import (
     node_statuses,
     purge,
     restart,
+    set_latency,
     start,
     stop_all,
     take_down,
@@ -57,6 +58,14 @@ FOLLOW_POLL_S: Final = 0.2
 _NAME = click.argument("name")
 
 
+def milliseconds(text: str) -> int:
+    """A click type for a duration such as 20ms or 1s."""
+    match = re.fullmatch(r"(\d{1,5})(ms|s)?", text)
+    if match is None:
+        raise click.BadParameter("must be a duration such as 20ms or 1s")
+    return int(match[1]) * (1_000 if match[2] == "s" else 1)
+
+
 testnet = click.Group("testnet", [demo])
 
 
@@ -64,7 +73,12 @@ testnet = click.Group("testnet", [demo])
 @click.option("-n", "validators", type=int, help="Number of validators, 1 to 13 (default 4).")
 @testnet_directory
 @click.option("--seed", type=int, help="Derive all keys from this seed, to reproduce a network.")
-@click.option("--latency", help="Delay every message between nodes, for example by 20ms.")
+@click.option(
+    "--latency",
+    "latency_ms",
+    type=milliseconds,
+    help="Delay every message between nodes, for example by 20ms.",
+)
 @click.option(
     "--set",
     "overrides",
@@ -82,7 +96,7 @@ def up(  # noqa: PLR0913 - one parameter per option
     validators: int | None,
     path: Path,
     seed: int | None,
-    latency: str | None,
+    latency_ms: int | None,
     overrides: tuple[str, ...],
     launcher: str | None,
     no_samples: bool,
@@ -92,7 +106,6 @@ def up(  # noqa: PLR0913 - one parameter per option
 
     Without --detach, it runs until you press Ctrl-C.
     """
-    latency_ms = _milliseconds(latency)
     if is_testnet(path):
         network = load_testnet(path)
         _check_same(network, validators, seed, latency_ms, launcher)
@@ -232,10 +245,27 @@ def partition(groups: str, path: Path) -> None:
 
 
 @testnet.command()
+@click.argument("delay", type=milliseconds)
+@click.argument("names", nargs=-1)
+@testnet_directory
+@json_option
+def latency(delay: int, names: tuple[str, ...], path: Path) -> None:
+    """Delay the messages between nodes, for example by 200ms.
+
+    DELAY applies in each direction to every link of the nodes in NAMES (default: all), in addition
+    to the --latency with which the network was created. `medlock testnet heal` removes it.
+    """
+    network = load_testnet(path)
+    asyncio.run(set_latency(network, delay, names))
+    slow = list(names) or [node.name for node in network.nodes]
+    print_document({"latency_ms": delay, "nodes": slow}, f"{delay} ms latency: {', '.join(slow)}")
+
+
+@testnet.command()
 @testnet_directory
 @json_option
 def heal(path: Path) -> None:
-    """Reconnect the nodes that `medlock testnet partition` separated."""
+    """Undo `medlock testnet partition` and `medlock testnet latency`."""
     asyncio.run(heal_links(load_testnet(path)))
     print_document({"healed": True}, "healed")
 
@@ -407,15 +437,6 @@ def _check_same(
             f"seed {network.seed}, latency {network.latency_ms} ms, "
             f"launcher {network.launcher or 'none'}"
         )
-
-
-def _milliseconds(text: str | None) -> int | None:
-    if text is None:
-        return None
-    match = re.fullmatch(r"(\d{1,5})(ms|s)?", text)
-    if match is None:
-        raise click.BadParameter("must be a duration such as 20ms or 1s", param_hint="--latency")
-    return int(match[1]) * (1_000 if match[2] == "s" else 1)
 
 
 def _launcher(text: str | None) -> str:

@@ -14,8 +14,6 @@ _VIEWS_MAX: Final = 1_024
 class MachineMesh:
     """A simulated `p2p.mesh.Mesh` for one node process."""
 
-    latency_s = 0.0
-
     def __init__(self, network: Network, endpoint: Endpoint, members: Sequence[str]) -> None:
         self._network = network
         self._endpoint = endpoint
@@ -59,12 +57,6 @@ class MachineMesh:
 
     def penalize(self, member: str, points: int, reason: str) -> None:
         self._network.penalize(self._endpoint, member, points, reason)
-
-    def cut(self, members: Collection[str]) -> None:
-        self._network.block([(self._endpoint.name, each) for each in members], abrupt=True)
-
-    def heal(self) -> None:
-        self._network.unblock()
 
 
 @lru_cache(maxsize=_VIEWS_MAX)

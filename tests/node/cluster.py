@@ -1,7 +1,7 @@
 """Four complete nodes in one process: the production classes, connected by function calls."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -90,8 +90,6 @@ class Switchboard:
 class Mesh:
     """Implements `p2p.mesh.Mesh` for one node on a `Switchboard`."""
 
-    latency_s = 0.0
-
     def __init__(self, me: str, board: Switchboard) -> None:
         self._me = me
         self._board = board
@@ -158,13 +156,6 @@ class Mesh:
 
     def penalize(self, member: str, points: int, reason: str) -> None:
         self._board.penalties.append((self._me, member, reason))
-
-    def cut(self, members: Collection[str]) -> None:
-        for member in members:
-            self._board.sever(self._me, member)
-
-    def heal(self) -> None:
-        self._board.heal()
 
 
 @dataclass

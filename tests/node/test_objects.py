@@ -567,7 +567,8 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
                 request = AttachmentRequest(1 << 30, (hash_of(old),), 0, len(old))
                 four.nodes[late].node.parts.mesh.send(each, Channel.BULK, *encode(request))
             await async_until(lambda: relay.withheld >= 5 * len(backends))
-            four.nodes[holders[2]].node.parts.mesh.cut(NAMES)  # Now every other vote is needed.
+            for name in NAMES:  # Now every other vote is needed.
+                four.board.sever(holders[2], name)
             await backends[0].submit(four.sealed(new), [new])
             await four.height(len(holders) + 2, (*holders[:2], late))
             assert not reads.done()

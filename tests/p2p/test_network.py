@@ -271,12 +271,24 @@ async def test_pongs_report_the_clock_offset(harness):
 async def test_latency_delays_frames_and_keeps_their_order(harness):
     alice, bob = await harness.mesh("alice", "bob")
     loop = asyncio.get_running_loop()
-    alice.network.latency_s = 0.15
+    alice.network.delay(["bob"], 0.15)
     began = loop.time()
     alice.send("bob", b"1")
     alice.send("bob", b"2")
     await async_until(lambda: bob.payloads == [b"1", b"2"])
     assert loop.time() - began >= 0.15
+
+
+async def test_latency_spares_other_links_and_healing_releases_the_delayed_frames(harness):
+    alice, bob, carol = await harness.mesh("alice", "bob", "carol")
+    alice.network.delay(["bob"], 3_600)
+    alice.send("bob", b"1")
+    alice.send("carol", b"1")
+    await async_until(lambda: carol.payloads == [b"1"])
+    assert bob.payloads == []
+    alice.network.heal()
+    alice.send("bob", b"2")
+    await async_until(lambda: bob.payloads == [b"1", b"2"])
 
 
 async def test_reading_pauses_until_the_handlers_awaitable_completes(harness):

@@ -141,7 +141,7 @@ class TestOutbox:
         outbox.put((32, b"a"), 1.0)
         outbox.put((32, b"b"), 2.0)
         assert outbox.take(0.9, 10_000, 10) == []
-        assert outbox.next_due_s() == 1.0
+        assert outbox.oldest_s() == 1.0
         assert outbox.take(1.0, 10_000, 10) == [(32, b"a")]
 
     @given(st.lists(st.tuples(st.integers(0, 300), st.booleans(), st.booleans()), max_size=60))
@@ -195,3 +195,11 @@ def test_backoff_doubles_to_its_cap_with_seeded_jitter():
     assert len({round(delay, 6) for delay in delays[4:]}) == 4
     backoff.reset()
     assert backoff.next_s() <= 0.1
+
+
+def test_a_delayed_ping_does_not_hold_back_frames_that_are_due():
+    outbox = Outbox(1_000)
+    outbox.put((20, b"vote"), 1.0)
+    outbox.put_control((frames.PING, b"ping"), 2.0)
+    assert outbox.take(1.0, 1_000, 10) == [(20, b"vote")]
+    assert outbox.oldest_s() == 2.0

@@ -39,6 +39,8 @@ from node.api.server.parameters import identifier, named
 from node.api.server.problems import Problem
 from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
 from node.blocks.authentication import signing_payload
+from p2p.limits import LATENCY_MS_MAX
+from p2p.network import Network
 
 ROUTES: Final = Router()
 _OPERATE: Final = scoped(Scope.NODE_OPERATE)
@@ -75,6 +77,13 @@ class CutLinks(Record, frozen=True):
     members in `cut`."""
 
     cut: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
+
+
+class DelayLinks(Record, frozen=True):
+    """A request to a development node to delay everything that it sends to `members`."""
+
+    members: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
+    latency_ms: Annotated[int, Meta(ge=0, le=LATENCY_MS_MAX)]
 
 
 @ROUTES.get(endpoints.STATUS, _STATUS)
@@ -237,22 +246,48 @@ async def reindex_gateway(call: Call) -> web.Response:
     _OPERATE,
     responds_with(CutLinks),
     body=(Media(JSON, CutLinks),),
-    problems=(422,),
+    problems=(404, 422),
     development=True,
 )
 async def cut_links(call: Call) -> web.Response:
     """Disconnects from the given members, to simulate a network partition."""
     links = from_document(CutLinks, await read_document(call.request))
-    peers = {peer["member"] for peer in call.backend.peers()}
-    for index, member in enumerate(links.cut):
-        if member not in peers:
-            raise Problem(422, "links.no_peer", "no peer has this name", field=f"cut[{index}]")
-    call.backend.cut_links(links.cut)
+    _check_peers(call, links.cut, "cut")
+    _network(call).cut(links.cut)
     return call.reply(links)
 
 
-@ROUTES.route("DELETE /v1/dev/links", _OPERATE, responds_with(CutLinks), development=True)
+@ROUTES.route(
+    "POST /v1/dev/links/latency",
+    _OPERATE,
+    responds_with(DelayLinks),
+    body=(Media(JSON, DelayLinks),),
+    problems=(404, 422),
+    development=True,
+)
+async def delay_links(call: Call) -> web.Response:
+    """Delays messages to the given members, to simulate slow links. Other links are unchanged."""
+    links = from_document(DelayLinks, await read_document(call.request))
+    _check_peers(call, links.members, "members")
+    _network(call).delay(links.members, links.latency_ms / 1_000)
+    return call.reply(links)
+
+
+def _network(call: Call) -> Network:
+    return or_404(call.api.network, "peer network", "path")
+
+
+def _check_peers(call: Call, members: tuple[str, ...], field: str) -> None:
+    peers = {peer["member"] for peer in call.backend.peers()}
+    for index, member in enumerate(members):
+        if member not in peers:
+            raise Problem(422, "links.no_peer", "no peer has this name", field=f"{field}[{index}]")
+
+
+@ROUTES.route(
+    "DELETE /v1/dev/links", _OPERATE, responds_with(CutLinks), problems=(404,), development=True
+)
 async def heal_links(call: Call) -> web.Response:
-    """Ends a simulated network partition."""
-    call.backend.heal_links()
+    """Ends a simulated network partition, and removes the latency that was set through the API."""
+    _network(call).heal()
     return call.reply(CutLinks(()))

@@ -40,6 +40,7 @@ from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import Problem
 from node.backend import Backend
 from node.clock import next_block_ms
+from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
 
 MSGPACK: Final = CONTENT_TYPE
@@ -150,6 +151,8 @@ class ApiState:
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""
+    network: PeerNetwork | None = None
+    """The node's sockets to its peers, into which the development routes inject faults."""
     registered: RegisteredKeys | None = None
     """The staff keys that the operator has registered in addition to those on the ledger."""
     apps: AppConnections | None = None

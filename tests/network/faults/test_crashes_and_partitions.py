@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,15 @@ async def test_three_nodes_continue_without_the_fourth_which_catches_up_later(
     assert (await faulty_network.get("wholesaler"))["height"] == before["height"]
     faulty_network.testnet("heal")
     await faulty_network.wait_for_agreement(heights[-1])
+
+
+async def test_latency_delays_a_commit_in_both_directions(faulty_network: Testnet) -> None:
+    for bad in (("soon",), ("6s",), ("20ms", "nobody")):
+        faulty_network.run("testnet", "latency", *bad, exit_code=2)
+    faulty_network.testnet("latency", "300ms", "wholesaler")
+    began_s = time.monotonic()
+    await faulty_network.commit("wholesaler")
+    assert time.monotonic() - began_s >= 0.6
 
 
 async def test_all_nodes_are_killed_together_under_load(faulty_network: Testnet) -> None:

@@ -4,7 +4,7 @@ when a test commits one."""
 import asyncio
 import random
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import copy_context
 from dataclasses import dataclass, field
@@ -169,7 +169,6 @@ class Solo:
     clock: Clock
     me: str = ME
     version: str = "0.1.0"
-    cut: list[str] = field(default_factory=list)
     offers: list[tuple[bytes, int]] = field(default_factory=list)
     is_ready: bool = True
     evidence: tuple[VerifiedEvidence, ...] = ()
@@ -367,12 +366,6 @@ class Solo:
         validator = self.consortium.validator
         word = Readiness(self.me, validator.public, self.status()["height"], 1, 1)
         return (sign_readiness(word, validator, self.genesis.hash),)
-
-    def cut_links(self, members: Collection[str]) -> None:
-        self.cut = list(members)
-
-    def heal_links(self) -> None:
-        self.cut = []
 
     def close(self) -> None:
         self.attachments.close()

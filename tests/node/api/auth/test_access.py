@@ -121,6 +121,7 @@ ALLOWED = {
     "reindexGateway": OPERATORS,
     "getMetrics": OPERATORS,
     "cutLinks": OPERATORS,
+    "delayLinks": OPERATORS,
     "healLinks": OPERATORS,
 }
 """Written by hand on purpose, so that every change to an access rule is made twice."""
@@ -285,12 +286,13 @@ async def test_links_are_cut_in_development_only(
     node: Node, consortium: Consortium, tmp_path: Path
 ) -> None:
     operator = node.cast.administrator
-    reply = await node.ask("POST", "/v1/dev/links", wallet=operator, json={"cut": []})
-    assert reply.status == 200
     unknown = await node.ask("POST", "/v1/dev/links", wallet=operator, json={"cut": ["nobody"]})
     assert (unknown.status, unknown.document["field"]) == (422, "cut[0]")
-    assert (await node.ask("DELETE", "/v1/dev/links", wallet=operator)).status == 200
+    for members, ms, field in ((["nobody"], 1, "members[0]"), ([], 5_001, "latency_ms")):
+        body = {"members": members, "latency_ms": ms}
+        reply = await node.ask("POST", "/v1/dev/links/latency", wallet=operator, json=body)
+        assert reply.document["field"] == field
     solo = Solo(consortium, tmp_path / "other", Clock())
     app = make_app(solo, development=False, clock=Clock())
-    assert "/v1/dev/links" not in {resource.canonical for resource in app.router.resources()}
+    assert not any(each.canonical.startswith("/v1/dev/") for each in app.router.resources())
     solo.close()
