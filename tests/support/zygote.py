@@ -193,6 +193,7 @@ class Fork:
 
 def serve(address: Path, prefix: str) -> None:
     """Runs commands until standard input closes, which happens even if the tests are killed.
+    Then kills the commands and nodes that are still running.
 
     `prefix` precedes the names of the product's packages.
     """
@@ -232,6 +233,8 @@ def serve(address: Path, prefix: str) -> None:
                 _run(caller, sys.modules[f"{prefix}cli.main"].main)
             callers[pid] = caller
             _reply(caller, pid)
+    for pid in callers:
+        os.kill(pid, signal.SIGKILL)
 
 
 def _warm_up(prefix: str) -> None:
