@@ -141,6 +141,19 @@ def restart(testnet: Testnet, name: str) -> "subprocess.Popen[bytes]":
     return start(testnet, [name])[name]
 
 
+async def await_api(testnet: Testnet, started: "dict[str, subprocess.Popen[bytes]]") -> None:
+    """Waits until the `started` nodes respond, whether or not the network has a quorum. Raises
+    `NetworkNotReady` or `CannotListen` if one of them exits or takes too long."""
+    deadline_s = time.monotonic() + READY_S
+    for name, process in started.items():
+        while (await _node_status(testnet, testnet.node(name))).height is None:
+            if process.poll() is not None:
+                raise _start_failure(testnet, name, process.returncode)
+            if time.monotonic() >= deadline_s:
+                raise NetworkNotReady(f"{name} is not responding")
+            await asyncio.sleep(POLL_S)
+
+
 async def await_ready(
     testnet: Testnet,
     started: "dict[str, subprocess.Popen[bytes]]",
@@ -200,13 +213,19 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
     """
     named = [name for group in groups for name in group]
     if len(set(named)) != len(named):
-        raise InvalidArgument("a node is listed in more than one group of the partition")
+        raise InvalidArgument(
+            "a node is listed in more than one group of the partition",
+            fix="list each node only once",
+        )
     for name in named:
         testnet.node(name)
     rest = [node.name for node in testnet.nodes if node.name not in named]
     whole = [list(group) for group in (*groups, rest) if group]
     if len(whole) < 2:
-        raise InvalidArgument("a partition needs at least two groups", fix="A,B/C,D")
+        raise InvalidArgument(
+            "a partition needs at least two groups",
+            fix="put some of the nodes in another group; on the command line, write A,B/C,D",
+        )
     cuts = {
         name: [other for each in whole if name not in each for other in each]
         for group in whole

@@ -1,14 +1,19 @@
 """Reads and writes `testnet.json`, which stores a test network's state between commands."""
 
 import json
+import os
 import shlex
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+from chain.types import PrincipalKind
 from client.files import write_atomically
+from client.wallets.wallet import Wallet, load_wallet, new_wallet, save_wallet
+from node.operator.config import split_address
 from node.operator.directory import Directory
-from node.operator.errors import NoTestnet, UnknownNode
+from node.operator.errors import InvalidArgument, NoTestnet, UnknownNode
+from node.operator.keys import RANDOM_PASSPHRASE
 
 STATE_FILE: Final = "testnet.json"
 WALLETS: Final = "wallets"
@@ -31,6 +36,28 @@ class TestnetNode:
     mllp: str | None = None
     """The address for HL7 v2 messages, which only hospitals have."""
     pid: int | None = None
+
+    @property
+    def api_url(self) -> str:
+        return self.api
+
+    @property
+    def fhir_url(self) -> str:
+        return f"{self.api}/fhir/R4"
+
+    @property
+    def epcis_url(self) -> str:
+        return f"{self.api}/epcis"
+
+    @property
+    def mllp_address(self) -> tuple[str, int]:
+        """The host and port for HL7 v2 messages. Raises `InvalidArgument` if there are none."""
+        if self.mllp is None:
+            raise InvalidArgument(
+                f"{self.name} does not receive HL7 v2 messages",
+                fix="use a hospital's node with the default gateway.patient_systems",
+            )
+        return split_address(self.mllp)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +96,9 @@ class Testnet:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise UnknownNode(f"unknown node {name!r}; the nodes are {names}")
+        raise UnknownNode(
+            f"unknown node {name!r}; the nodes are {names}", fix="use one of these names"
+        )
 
     def launcher_of(self, name: str) -> list[str]:
         """Returns the command prefix for starting node `name`."""
@@ -79,6 +108,25 @@ class Testnet:
         """Returns the path of the demo wallet `name`, or None if it does not exist."""
         path = self.wallets / f"{name}.wallet"
         return path if path.is_file() else None
+
+    def load_wallet(self, name: str) -> Wallet:
+        """Unlocks the demo wallet `name`. Raises `InvalidArgument` if it does not exist."""
+        if (path := self.wallet(name)) is None:
+            names = sorted(each.stem for each in self.wallets.glob("*.wallet"))
+            staff = ", ".join(each for each in names if not each.startswith("patient-"))
+            raise InvalidArgument(
+                f"no demo wallet named {name!r}", fix=f"use patient-ID or one of {staff}"
+            )
+        return load_wallet(path, self._passphrase())
+
+    def new_wallet(self, name: str, kind: PrincipalKind, member: str | None) -> Wallet:
+        """Creates the demo wallet `name`, without enrolling its principal."""
+        wallet, path = new_wallet(kind, member, os.urandom), self.wallets / f"{name}.wallet"
+        save_wallet(path, wallet, self._passphrase(), os.urandom, RANDOM_PASSPHRASE)
+        return wallet
+
+    def _passphrase(self) -> bytes:
+        return (self.wallets / PASSPHRASE).read_bytes().strip()
 
 
 def is_testnet(path: Path) -> bool:

@@ -74,7 +74,7 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
             patient, organization_owner(hospital), Provision("permit", ("TREAT",))
         )
     builder.grant_consent(patient, organization_owner("manufacturer"), Provision("deny"))
-    proxy = users.new_wallet("demo-proxy", "proxy", None)
+    proxy = users.network.new_wallet("demo-proxy", "proxy", None)
     builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("read",)), new=True)
     responder = await users.session("demo-emergency-doctor")
     shared, (emergency, height) = await asyncio.gather(

@@ -1,6 +1,5 @@
 """The sample users of a test network, and the API sessions in which they load the sample data."""
 
-import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Final
@@ -10,12 +9,11 @@ from chain.types import PrincipalKind
 from cli.connection import ConnectionOptions, resolve
 from cli.session import Invocation, Session
 from client.builder import TransactionBuilder
-from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
+from client.wallets.wallet import card
 from client.wire import to_base64url
 from node.operator.directory import Directory
-from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.links import link
-from testnet.state import PASSPHRASE, Testnet
+from testnet.state import Testnet
 
 MANUFACTURER: Final = "manufacturer"
 HOSPITAL: Final = "hospital-a"
@@ -55,18 +53,12 @@ class Users:
             self._open[options] = await self.stack.enter_async_context(opening)
         return self._open[options]
 
-    def new_wallet(self, name: str, kind: PrincipalKind, member: str | None) -> Wallet:
-        wallet, folder = new_wallet(kind, member, os.urandom), self.network.wallets
-        passphrase = (folder / PASSPHRASE).read_bytes().strip()
-        save_wallet(folder / f"{name}.wallet", wallet, passphrase, os.urandom, RANDOM_PASSPHRASE)
-        return wallet
-
     def enroll_staff(self, builder: TransactionBuilder, member: str) -> None:
         """Adds actions to `builder` that enroll the sample staff of the hospital `member`, and
         gives their names to its gateway."""
         lines = []
         for file, (kind, name) in STAFF[member].items():
-            wallet = self.new_wallet(file, kind, member)
+            wallet = self.network.new_wallet(file, kind, member)
             builder.enroll(card(wallet))
             lines.append(f'{wallet.principal.hex()} = "{name}"\n')
         Directory(self.network.path / member).staff_path.write_text("".join(lines), "utf-8")
@@ -74,7 +66,7 @@ class Users:
     def enroll_app(self, builder: TransactionBuilder) -> None:
         """Adds an action to `builder` that enrolls the sample patient app at hospital A, and adds
         the app to that gateway's list of apps."""
-        wallet = self.new_wallet(_APP, "app", HOSPITAL)
+        wallet = self.network.new_wallet(_APP, "app", HOSPITAL)
         builder.enroll(card(wallet))
         uris = f'["{self.network.node(HOSPITAL).api}/app/", "{_DEVELOPER_URI}"]'
         entry = f'[{wallet.principal.hex()}]\nname = "Heart Diary"\nredirect_uris = {uris}\n'
@@ -92,7 +84,7 @@ def app_request(network: Testnet) -> str:
     types = ("Condition", "MedicationRequest", "Observation", "Patient")
     query = {
         "response_type": "code",
-        "client_id": demo_wallet(network, _APP).principal.hex(),
+        "client_id": network.load_wallet(_APP).principal.hex(),
         "redirect_uri": f"{api}/app/",
         "scope": " ".join(("offline_access", *(f"patient/{each}.rs" for each in types))),
         "state": "sample",
@@ -103,13 +95,8 @@ def app_request(network: Testnet) -> str:
     return to_base64url(urlencode(query).encode())
 
 
-def demo_wallet(network: Testnet, name: str) -> Wallet:
-    options = ConnectionOptions(node=HOSPITAL, directory=network.path, wallet=name)
-    return resolve(options).unlocked.wallet
-
-
 def link_as(network: Testnet, name: str) -> str:
     """Returns a web app link that signs in with the demo wallet `name`."""
-    wallet = demo_wallet(network, name)
+    wallet = network.load_wallet(name)
     own = [node for node in network.nodes if node.org == wallet.organization]
     return link((own[0] if own else network.node(HOSPITAL)).api, wallet)

@@ -25,7 +25,6 @@ from cli.dev.sample_users import (
     STAFF,
     Users,
     app_request,
-    demo_wallet,
 )
 from cli.records.bundle_submission import now_ms
 from cli.supply.api_ledger import ApiLedger
@@ -141,7 +140,7 @@ async def load_samples(network: Testnet) -> None:
         "clinician": ("demo-cardiologist", STAFF[OTHER]["demo-cardiologist"][1]),
         "operator": (OTHER + ADMINISTRATOR, "Hospital B"),
     }
-    patient_card = card(demo_wallet(network, people["patient"][0]))
+    patient_card = card(network.load_wallet(people["patient"][0]))
     demo = {
         **_start_page(network, HOSPITAL, people),
         "patient": patient.hex(),
@@ -172,7 +171,7 @@ def _start_page(
         "member": hospital,
         "api": network.node(hospital).api,
         "users": {
-            role: {"name": name, "key": link_key(demo_wallet(network, file))}
+            role: {"name": name, "key": link_key(network.load_wallet(file))}
             for role, (file, name) in people.items()
         },
         "names": sorted({each.family for each in PEOPLE if each.hospital == hospital}),

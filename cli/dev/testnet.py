@@ -28,8 +28,6 @@ from cli.output import (
     table,
 )
 from node.operator.errors import (
-    InvalidArgument,
-    NetworkNotReady,
     NodeNotRunning,
     TestnetExists,
 )
@@ -38,6 +36,7 @@ from testnet.creation import ADMINISTRATOR, Settings, make_testnet
 from testnet.network import (
     NodeStatus,
     await_agreement,
+    await_api,
     await_ready,
     is_down,
     kill_started,
@@ -159,13 +158,7 @@ def ps(path: Path) -> None:
 @json_option
 def link(wallet: str, path: Path) -> None:
     """Print a link that opens the web app signed in with the demo wallet WALLET."""
-    network = load_testnet(path)
-    if network.wallet(wallet) is None:
-        raise InvalidArgument(
-            f"no demo wallet named {wallet!r}",
-            fix=f"pass a file name from {network.wallets}, without .wallet",
-        )
-    url = link_as(network, wallet)
+    url = link_as(load_testnet(path), wallet)
     print_document({"link": url}, url)
 
 
@@ -185,12 +178,10 @@ def link(wallet: str, path: Path) -> None:
 def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
     """Print the end of a node's log and of its console output."""
     directory = load_testnet(path).directory(name)
-    log = directory.log_path / "node.log"
-    lines = log.read_text("utf-8").splitlines()[-count:] if log.exists() else []
-    lines += processes.console_tail(directory).splitlines()
+    lines = processes.log_tail(directory, count)
     print_document({"node": name, "lines": lines}, "\n".join(lines))
     if follow:
-        for line in _follow(log):
+        for line in _follow(directory.log_path / processes.LOG):
             print_line(line.removesuffix("\n"))
 
 
@@ -229,7 +220,7 @@ def restart_command(name: str, path: Path) -> None:
     """Restart a node, or start it if it is stopped."""
     network = load_testnet(path)
     process = restart(network, name)
-    _wait_for_api(network, name, process)
+    asyncio.run(await_api(network, {name: process}))
     print_document({"node": name, "restarted": True, "pid": process.pid}, f"{name} restarted")
 
 
@@ -384,21 +375,6 @@ def _send_signal(path: Path, name: str, done: str, act: Callable[[Any], bool]) -
             fix=f"start it with medlock testnet restart {name} and the same --dir",
         )
     print_document({"node": name, done: True}, f"{name} {done}")
-
-
-def _wait_for_api(network: Testnet, name: str, process: "subprocess.Popen[bytes]") -> None:
-    """Waits until the node's API responds, whether or not the network has a quorum."""
-
-    def responds() -> bool:
-        if process.poll() is not None:
-            raise NetworkNotReady(
-                f"{name} exited with code {process.returncode} and printed:\n"
-                + processes.console_tail(network.directory(name))
-            )
-        return any(each.height is not None for each in asyncio.run(node_statuses(network, [name])))
-
-    if not processes.wait_until(responds, processes.START_S):
-        raise NetworkNotReady(f"{name} is not responding")
 
 
 def _follow(log: Path) -> Iterator[str]:

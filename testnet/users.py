@@ -1,0 +1,71 @@
+"""Enrolls the staff and registers the patients of a `LocalNetwork`."""
+
+import asyncio
+import json
+import os
+import secrets
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from client.api import Client
+from client.builder import Network, TransactionBuilder
+from client.transport import Request
+from client.wallets.wallet import Wallet, card
+from testnet.creation import ADMINISTRATOR
+from testnet.custodians import name_custodians
+from testnet.network import READY_S, operating
+from testnet.state import Testnet
+
+_STAFF: Final = ("clinician", "auditor", "device")
+
+
+@dataclass(frozen=True, slots=True)
+class Patient:
+    """A registered patient. `id` is their pseudonym on the ledger, `resource` their FHIR Patient,
+    and `hospital` the member that registered them."""
+
+    id: bytes
+    hospital: str
+    wallet: Wallet = field(repr=False)
+    resource: dict[str, Any] = field(repr=False)
+
+    @property
+    def reference(self) -> str:
+        """The FHIR reference to the patient, `Patient/ID`."""
+        return f"Patient/{self.resource['id']}"
+
+
+async def enroll_staff(testnet: Testnet) -> None:
+    """Gives each member a user of each kind, named MEMBER-KIND, and each hospital custodians."""
+    network = Network(testnet.chain_id, bytes.fromhex(testnet.genesis_hash))
+    hospitals = [node.name for node in testnet.nodes if node.role == "hospital"]
+
+    async def enroll(member: str) -> None:
+        administrator = testnet.load_wallet(member + ADMINISTRATOR)
+        builder = TransactionBuilder(network, administrator, os.urandom)
+        for kind in _STAFF:
+            builder.enroll(card(testnet.new_wallet(f"{member}-{kind}", kind, member)))
+        if member in hospitals:
+            name_custodians(testnet, builder)
+        async with operating(testnet, hospitals[0], READY_S, administrator) as transport:
+            await Client(transport).commit(builder)
+
+    await asyncio.gather(*map(enroll, testnet.organizations))
+
+
+async def register_patient(testnet: Testnet, hospital: str, elements: dict[str, Any]) -> Patient:
+    """Creates a FHIR Patient at the hospital's gateway. `elements` replace the made-up defaults."""
+    number = secrets.token_hex(6)
+    resource = {
+        "resourceType": "Patient",
+        "identifier": [{"system": f"urn:example:{hospital}:mrn", "value": number}],
+        "name": [{"family": f"Test-{number}", "given": ["Pat"]}],
+        "birthDate": "1980-01-01",
+    }
+    body = json.dumps(resource | elements).encode()
+    headers = {"Content-Type": "application/fhir+json"}
+    async with operating(testnet, hospital, READY_S) as transport:
+        request = Request("POST", "/fhir/R4/Patient", {}, body, headers, once=True)
+        created = (await transport.call(request)).document()
+    wallet = testnet.load_wallet(f"patient-{created['id'][:32]}")
+    return Patient(wallet.principal, hospital, wallet, created)
