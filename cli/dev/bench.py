@@ -5,6 +5,7 @@ import io
 import os
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -42,6 +43,7 @@ from client.transport import Transport
     type=click.IntRange(10**6, 10**12),
     help="Benchmark only the state tree, on a scale model with this many entries.",
 )
+@click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option(
     "--bundle",
     "bundles",
@@ -56,22 +58,28 @@ from client.transport import Transport
     "against the size of the chain.",
 )
 @json_option
-def bench(
+def bench(  # noqa: PLR0913 - one parameter per option
     *,
     scale: float,
     grow_to: int | None,
     items_to: int | None,
     resources_to: int | None,
     entries_to: int | None,
+    startup: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
-    from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
+    from testnet.bench.main import measure, network_startup  # noqa: PLC0415 - help must be instant
     from testnet.bench.plots import write_plots  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
-    if entries_to is not None:
+    report: dict[str, Any]
+    if startup:
+        if grow_to or items_to or resources_to or entries_to or bundles or plots:
+            raise click.UsageError("--startup cannot be combined with another benchmark")
+        report = {"figures": [network_startup(print_progress).document()]}
+    elif entries_to is not None:
         if grow_to or items_to or resources_to or bundles or plots:
             raise click.UsageError("--entries-to cannot be combined with another benchmark")
         report = measure_state_tree(entries_to)

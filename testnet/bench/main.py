@@ -41,6 +41,7 @@ from testnet.bench.measures import (
     under_load,
 )
 from testnet.bench.search import search_cpu_ms
+from testnet.bench.startup import startup_ms
 from testnet.bench.stock import STOCK_LOTS, stock_list_ms
 from testnet.bench.storage import bytes_per_record
 from testnet.bench.supply import (
@@ -91,6 +92,7 @@ equals 100 ms on a machine that verifies 15,000 signatures per second."""
 RECALL_S: Final = 2.0
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
+STARTUP_V: Final = 30_000.0
 
 Progress = Callable[[str], None]
 
@@ -141,6 +143,7 @@ async def measure(
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
         figures = [Figure("one fdatasync", sync_ms(Path(directory_name)), "ms")]
+        figures.append(await asyncio.to_thread(network_startup, progress))
         testnet = make_testnet(Path(directory_name) / "testnet", Settings(VALIDATORS))
         allow_export(testnet, AUTHOR)
         try:
@@ -175,6 +178,14 @@ async def measure(
         "figures": [figure.document() for figure in figures],
         "curves": curves,
     }
+
+
+def network_startup(progress: Progress) -> Figure:
+    """Measures the time until a new `LocalNetwork` is usable."""
+    progress("measuring the startup of a test network")
+    with VerificationMeter() as meter:
+        taken_ms = startup_ms()
+    return _time("new four-node network to first FHIR write", taken_ms, meter, STARTUP_V)
 
 
 async def _latency(

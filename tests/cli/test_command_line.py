@@ -155,6 +155,7 @@ def test_pause_rejects_a_stopped_node(medlock: Terminal, tmp_path: Path) -> None
         ("testnet", "up", "-n", "14"),
         ("testnet", "up", "-n", "0"),
         ("testnet", "up", "--latency", "soon"),
+        ("bench", "--startup", "--grow-to", "20000"),
         ("testnet", "up", "--set", "nothing"),
         ("status", "--api", "http://127.0.0.1:1", "--timeout", "nan"),
         ("status", "--api", "http://127.0.0.1:1", "--timeout", "0"),

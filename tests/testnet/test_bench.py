@@ -10,7 +10,7 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter
-from testnet.bench.main import patient_search, stock_list
+from testnet.bench.main import network_startup, patient_search, stock_list
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -44,6 +44,15 @@ async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Pa
 def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
     figure = stock_list()  # It raises if the list lacks any lot.
     assert (figure.name, figure.aim, figure.at_most) == ("stock list, 10,000 lots", 1_500, True)
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_benchmark_times_the_startup_of_a_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("testnet.bench.startup.ROUNDS", 1)
+    figure = network_startup(lambda _: None)  # It raises if the FHIR write fails.
+    assert figure.value > 0
+    assert (figure.unit, figure.aim, figure.at_most) == ("v", 30_000, True)
 
 
 def test_decision_is_timed_without_the_cache_of_an_earlier_round(
