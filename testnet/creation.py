@@ -16,7 +16,7 @@ from client.genesis_file import save_card, save_genesis
 from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
 from node.operator.directory import Directory
-from node.operator.errors import AlreadyExists, UnknownNode
+from node.operator.errors import AlreadyExists, CannotListen, UnknownNode
 from node.operator.founding import make_genesis
 from node.operator.keys import (
     RANDOM_PASSPHRASE,
@@ -28,7 +28,8 @@ from node.operator.keys import (
 from node.operator.tomlfile import node_toml
 from storage.votes import VoteStore
 from testnet.goods.names import PREFIXES
-from testnet.plan import HOST, PlannedMember, free_ports, plan_members, seeded
+from testnet.plan import PlannedMember, default_ports, plan_members, seeded
+from testnet.ports import HOST, check_free, free_ports, release, reserve
 from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testnet
 
 CHAIN_ID: Final = "medlock-testnet"
@@ -46,13 +47,15 @@ ADMINISTRATOR: Final = "-administrator"
 @dataclass(frozen=True, slots=True)
 class Settings:
     """The settings of a new test network. `overrides` maps a node name ("" for all) to node.toml
-    settings. `launcher` is a command prefix for starting each node."""
+    settings. `launcher` is a command prefix for starting each node. `default_ports` asks for the
+    documented ports if they are free."""
 
     validators: int = 4
     seed: int | None = None
     latency_ms: int = 0
     overrides: Mapping[str, Mapping[str, object]] | None = None
     launcher: str = ""
+    default_ports: bool = False
 
     def given(self, name: str) -> dict[str, object]:
         """Returns the node.toml overrides that apply to node `name`."""
@@ -79,7 +82,26 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
                 shutil.rmtree(each)
             else:
                 each.unlink()
+        release(path)
         raise
+
+
+def _choose_ports(path: Path, settings: Settings, names: list[str]) -> tuple[list[int], str | None]:
+    """Reserves three ports for each node. Returns them, and what ruled out the default ports."""
+    conflict = None
+    if settings.default_ports:
+        ports = [port for name in names for port in default_ports(name)]
+        try:
+            reserve(path, ports)
+            check_free(ports)
+        except CannotListen as error:
+            conflict = error.cause
+        else:
+            return ports, None
+    release(path)
+    ports = free_ports(3 * len(names))
+    reserve(path, ports)
+    return ports, conflict
 
 
 def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember, ...]) -> Testnet:
@@ -88,7 +110,8 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
         new_organization(member.id, member.name, member.role, random, with_node=member.with_node)
         for member in members
     ]
-    ports = iter(free_ports(3 * settings.validators))
+    chosen, conflict = _choose_ports(path, settings, [it.id for it in members if it.with_node])
+    ports = iter(chosen)
     nodes = tuple(
         _testnet_node(each, settings.given(each.id), tuple(islice(ports, 3)))
         for each in organizations
@@ -109,6 +132,7 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
         tuple(each.id for each in organizations),
         nodes,
         settings.launcher,
+        conflict,
     )
     save_genesis(testnet.genesis, genesis)
     for organization, card in zip(organizations, cards, strict=True):

@@ -30,6 +30,7 @@ from node.operator.errors import (
 )
 from node.operator.own_certificate import OwnCertificate
 from p2p.limits import LATENCY_MS_MAX
+from testnet.ports import release, reserve
 from testnet.processes import (
     console_tail,
     kill,
@@ -78,6 +79,7 @@ class NodeStatus:
 def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
     """Starts those of `names` that are not running, and returns their processes. If this fails or
     is interrupted, it kills the processes that it has started."""
+    reserve(testnet.path, testnet.ports)
     started: dict[str, subprocess.Popen[bytes]] = {}
     try:
         for name in names:
@@ -103,7 +105,8 @@ def kill_started(started: "dict[str, subprocess.Popen[bytes]]") -> None:
 
 
 def stop_all(testnet: Testnet) -> list[str]:
-    """Stops all nodes, killing any that do not exit in time. Returns those that were running."""
+    """Stops all nodes, killing any that do not exit in time, and gives up their ports. Returns the
+    nodes that were running."""
     directories = {node.name: testnet.directory(node.name) for node in testnet.nodes}
     ran = [name for name, each in directories.items() if each.running() is not None]
     for name in ran:
@@ -112,6 +115,7 @@ def stop_all(testnet: Testnet) -> list[str]:
     for name in ran:
         if not wait_until(lambda name=name: directories[name].running() is None, END_S):  # type: ignore[misc]
             kill(directories[name])
+    release(testnet.path)
     return ran
 
 

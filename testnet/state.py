@@ -14,6 +14,7 @@ from node.operator.config import split_address
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument, NoTestnet, UnknownNode
 from node.operator.keys import RANDOM_PASSPHRASE
+from testnet.ports import HOST
 
 STATE_FILE: Final = "testnet.json"
 WALLETS: Final = "wallets"
@@ -77,6 +78,14 @@ class Testnet:
     organizations: tuple[str, ...]
     nodes: tuple[TestnetNode, ...]
     launcher: str = ""
+    port_conflict: str | None = None
+    """Why the network did not get the default ports, if it asked for them."""
+
+    @property
+    def ports(self) -> list[int]:
+        """The loopback ports that the nodes listen on."""
+        addresses = [each for node in self.nodes for each in (node.api, node.p2p, node.mllp)]
+        return [int(each.rpartition(":")[2]) for each in addresses if each and f"{HOST}:" in each]
 
     @property
     def wallets(self) -> Path:

@@ -18,13 +18,11 @@ from nacl import bindings
 
 from gateway import gateway
 from gateway.database import Database
-from testnet.plan import free_ports
 from tests.node.api.solo import Solo
 from tests.support import samples
 from tests.support.campaign import configure_hypothesis
 from tests.support.cpu_report import CpuReport
 from tests.support.databases import ENGINES, new_database
-from tests.support.ports import take_turns
 from tests.support.randomness import reseed, rng
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
@@ -80,7 +78,6 @@ def pytest_configure(config: pytest.Config) -> None:
     if _has_memory_disk():
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
-    take_turns(free_ports)
     # At its normal size, this cache keeps hundreds of finished tests' nodes in memory.
     web_app._cached_build_middleware = lru_cache(maxsize=16)(web_app._build_middlewares)
     # In-process tests poll the gateway's index, which would otherwise pause after every block.

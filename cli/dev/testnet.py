@@ -119,6 +119,7 @@ def up(  # noqa: PLR0913 - one parameter per option
             latency_ms or 0,
             _overrides(overrides),
             _launcher(launcher),
+            default_ports=True,
         )
         network = make_testnet(path, settings)
         print_progress(f"Created {settings.validators} validators in {path}")
@@ -338,6 +339,11 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
         f"The web app is at {network.node(HOSPITAL).api}/app\n{advice}\n"
         f"To list the nodes, run: {program} ps{directory}",
     )
+    if network.port_conflict is not None:
+        print_progress(
+            "The default ports were not free when this network was created "
+            f"({network.port_conflict}), so it uses others."
+        )
 
 
 def _program_name() -> str:

@@ -24,7 +24,7 @@ from minio import Minio
 from minio.error import MinioException
 
 from storage.packs import LARGE_BYTES_MIN
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
 ACCESS_KEY: Final = "MEDLOCKTESTACCESSKEY"

@@ -30,7 +30,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NoReturn
 
-from tests.support.ports import take_turns
 from tests.support.waiting import TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
@@ -204,7 +203,9 @@ def serve(address: Path, prefix: str) -> None:
     _warm_up(prefix)
     forking = vars(subprocess) | {"Popen": partial(_start_node, address.parent)}
     vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
-    take_turns(sys.modules[f"{prefix}testnet.plan"].free_ports)
+    # Tests take networks down and up again, and another test could take the default ports between.
+    creation = vars(sys.modules[f"{prefix}testnet.creation"])
+    creation["default_ports"] = lambda _: creation["free_ports"](3)
     gc.freeze()
     gc.enable()
     if sys.platform == "linux":

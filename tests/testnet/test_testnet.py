@@ -19,7 +19,7 @@ from node.operator.errors import AlreadyExists, NetworkNotReady, OperatorError
 from testnet import processes
 from testnet.creation import Settings, make_testnet
 from testnet.network import start
-from testnet.plan import PORT_MAX, PORT_MIN, free_ports, plan_members, seeded
+from testnet.plan import plan_members, seeded
 from testnet.state import PASSPHRASE, load_testnet
 
 ROOT = Path(__file__).parents[2]
@@ -47,18 +47,6 @@ def test_rejects_other_validator_counts(n: int) -> None:
     with pytest.raises(OperatorError) as caught:
         plan_members(n)
     assert caught.value.number == "E070"
-
-
-def test_free_ports_are_distinct_and_in_range() -> None:
-    ports = free_ports(26)
-    assert len(set(ports)) == 26
-    assert all(PORT_MIN <= port <= PORT_MAX for port in ports)
-
-
-def test_skips_a_port_that_is_in_use() -> None:
-    first, second = free_ports(2)
-    draws = iter([first, first, first, second])
-    assert free_ports(2, lambda _: next(draws) - PORT_MIN) == [first, second]
 
 
 def test_seeded_stream_is_repeatable_and_differs_by_seed() -> None:

@@ -21,7 +21,7 @@ from client.genesis_file import load_genesis
 from client.transport import Request
 from ledger.schema.consortium import ProposalOpen, ProposalVote
 from ledger.schema.identity import PRINCIPAL, PrincipalEnroll
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.ledger.governance_harness import card_of, change, joining
 from tests.network.consortium.harness import (
     MANUFACTURER,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.cli.terminal import Terminal, forget_settings
 from tests.network.tls import secure
 from tests.support.zygote import Fork

@@ -16,7 +16,7 @@ import pytest
 from client.api import Client, connect
 from client.builder import TransactionBuilder
 from client.transport import RetryPolicy
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.network.harness import Testnet, in_half_an_hour_ms, load, medlock, running
 from tests.network.tls import secure
 from tests.support.randomness import random_bytes

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from chain.ownership import owned
 from client.errors import ApiError
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.ledger.governance_harness import suspension
 from tests.network.consortium.harness import MANUFACTURER, OLD_VERSION, WHOLESALER, A, B, Consortium
 from tests.network.harness import NODES

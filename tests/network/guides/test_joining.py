@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.operator.directory import Directory
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from testnet.processes import kill
 from tests.network.consortium.harness import (
     MANUFACTURER,

@@ -20,7 +20,7 @@ import pytest
 from cli.connection import own_address
 from client.errors import ApiError
 from node.operator.directory import Directory
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from testnet.processes import stop
 from testnet.transcript import Shell, console_blocks
 from tests.network.tls import authority

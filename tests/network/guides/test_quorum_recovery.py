@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from testnet.transcript import Command, Shell
 from tests.network.transcript import RunbookShell, runbook
 from tests.support.waiting import until

@@ -12,7 +12,7 @@ from client import endpoints
 from node.operator.directory import Directory
 from node.process.disk_space import disk_capacity
 from testnet.creation import Settings, make_testnet
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from testnet.transcript import Command, Shell
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways

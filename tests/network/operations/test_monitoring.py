@@ -20,7 +20,7 @@ from urllib.parse import urlencode
 import pytest
 
 from node.operator.directory import Directory
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from testnet.transcript import Command
 from tests.network.harness import medlock
 from tests.network.tls import authority, secure

@@ -19,7 +19,7 @@ import pytest
 from client.wire import TOKEN_PATH
 from node.api.server.limits import ADDRESS_REQUESTS_MAX
 from node.operator.directory import Directory
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.gateway.http.harness import patient
 from tests.network.harness import NODES, medlock, running
 from tests.network.transcript import ROOT

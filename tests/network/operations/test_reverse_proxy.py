@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from testnet.plan import free_ports
+from testnet.ports import free_ports
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet, medlock
 from tests.network.reconfigured import AT, reconfigured
