@@ -14,7 +14,7 @@ import click
 
 from cli.arguments import Duration, check_file_owner, passphrase_option, path_option
 from cli.output import print_progress
-from client.api import Client
+from client.api import Client, http_session
 from client.errors import WalletError
 from client.transport import RetryPolicy, Transport
 from client.wallets.passphrase import forbid_core_dumps, read_passphrase
@@ -84,9 +84,7 @@ class Address:
         `wallet` to sign in with, only public endpoints work."""
         identity = None if wallet is None else (wallet.principal, wallet.signing_key)
         retry = RetryPolicy(deadline_s=self.timeout_s)
-        async with aiohttp.ClientSession(
-            timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
-        ) as session:
+        async with http_session() as session:
             transport = Transport(
                 self.base, session, identity, retry, tls=self.tls, public_url=self.public_url
             )

@@ -3,7 +3,16 @@
 from typing import Final
 
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
-from client.errors import ApiError, NotARecipient, WalletError
+from client.errors import (
+    AccessDenied,
+    ApiError,
+    CommitRejected,
+    NoGateway,
+    NotARecipient,
+    OutcomeUnknown,
+    UsageError,
+    WalletError,
+)
 from ledger.codes import REJECTIONS
 from node.operator.errors import (
     CommitTimeout,
@@ -11,6 +20,7 @@ from node.operator.errors import (
     InternalError,
     InvalidArgument,
     InvalidSetting,
+    KeyGrantTimeout,
     MalformedFile,
     NodeBusy,
     NodeUnreachable,
@@ -24,6 +34,7 @@ from node.operator.errors import (
     UnexpectedResponse,
     VerificationFailed,
     WalletLocked,
+    WrongGateway,
     store_error,
 )
 from storage.errors import StoreProblem
@@ -107,8 +118,7 @@ def explain(error: Exception) -> OperatorError:  # noqa: PLR0911 - one branch pe
         case StoreProblem():
             return store_error(error)
         case MedlockError():
-            why, fix = _WHY.get(error.code), _FIX.get(error.code, error.fix)
-            return _error_type(error)(str(error), why=why, fix=fix, origin=error)
+            return _reworded(error)
         case ExceptionGroup():
             return explain(error.exceptions[0])
         case OSError():
@@ -116,6 +126,29 @@ def explain(error: Exception) -> OperatorError:  # noqa: PLR0911 - one branch pe
             return FileUnusable(f"{prefix}{error.strerror or type(error).__name__}")
         case _:
             return InternalError(f"unexpected {type(error).__name__}")
+
+
+def _reworded(error: MedlockError) -> OperatorError:  # noqa: PLR0911 - one branch per error type
+    match error:
+        case CommitRejected():
+            return rejection_error(error.code, error.field, error.cause)
+        case OutcomeUnknown():
+            return CommitTimeout(str(error), origin=error)
+        case UsageError():
+            return InvalidArgument(error.cause, fix=error.fix, origin=error)
+        case NoGateway():
+            return WrongGateway(origin=error)
+        case AccessDenied():
+            basis = (
+                "anyone other than the patient and the author needs a consent or emergency access"
+            )
+            cause = f"{RecordDenied.code}: {error.cause}"
+            return RecordDenied(cause, why=basis, fix=error.fix, origin=error)
+        case ApiError(code=KeyGrantTimeout.code):
+            return KeyGrantTimeout(error.cause, origin=error)
+        case _:
+            why, fix = _WHY.get(error.code), _FIX.get(error.code, error.fix)
+            return _error_type(error)(str(error), why=why, fix=fix, origin=error)
 
 
 def rejection_error(code: str, field: str, node_text: str = "") -> OperatorError:

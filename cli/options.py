@@ -18,8 +18,8 @@ from chain.document import to_document
 from chain.errors import InvalidMessage
 from chain.types import DAY_MS
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
-from cli.records.category import category_label
 from cli.session import Session
+from client.categories import category_label
 from client.crypto.note import NOTE_BYTES_MAX, open_note
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded

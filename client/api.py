@@ -27,17 +27,17 @@ from chain.block import Header
 from chain.certificate import Certificate
 from chain.codec import Codec, Record
 from chain.document import from_document
-from chain.errors import InvalidMessage, Kind
+from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
 from chain.lineage import Checkpoint, Lineage
 from chain.ownership import attachment_hash, is_hash_of, untagged
-from chain.transaction import BODY, SIGNED, by_hash
+from chain.transaction import BODY, SIGNED, SignedTransaction, by_hash
 from chain.types import Hash
 from client import endpoints
-from client.builder import TransactionBuilder
+from client.builder import BuiltTransaction, TransactionBuilder
 from client.endpoints import Endpoint, Listing
-from client.errors import ApiError, Tampered
+from client.errors import ApiError, CommitRejected, OutcomeUnknown, Tampered, UsageError
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
 from client.models.supply import LotHolders, SupplyAlerts
@@ -52,6 +52,8 @@ from client.transport import (
 )
 from client.verifier import NotVerified, verify_history, verify_state, verify_time, verify_tip
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
+from ledger.codes import REJECTIONS
+from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
 from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
 from ledger.supply.queries.evidence import UNANNOUNCED
@@ -64,7 +66,7 @@ AHEAD_MS_MAX: Final = 7_200_000
 """How far block time may be ahead of the local clock before a node has to prove it. Two hours
 safely covers the most common clock error, which is one hour."""
 VALIDITY_MS: Final = 300_000
-"""How long a transaction signed by `Client.commit` stays valid."""
+"""How long a transaction signed by `Client.commit` stays valid by default."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
 ALERT_BLOCKS: Final = 1_000
 """The number of recent blocks that `Client.supply_alerts` searches for rejected transactions."""
@@ -109,6 +111,10 @@ class _Reference(Record, frozen=True):
     reference: Hash
 
 
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
 class Client:
     """A connection to one node, as returned by `connect`.
 
@@ -119,6 +125,7 @@ class Client:
         self._transport = transport
         self._inline_bytes_max = inline_bytes_max
         self._has_warned = False
+        self.validity_ms = VALIDITY_MS
         self.load_checkpoint: Callable[[], Checkpoint | None] = lambda: None
         """Returns the checkpoint, if any, against which `signing_ms` verifies block time."""
 
@@ -199,18 +206,63 @@ class Client:
             return await self._earlier_attempt(raw, error)
         return _submitted(response)
 
-    async def commit(self, builder: TransactionBuilder) -> bytes:
-        """Signs and submits a transaction, waits until it is committed, and returns its receipt.
+    async def commit(self, builder: TransactionBuilder) -> Submitted:
+        """Signs and submits a transaction, and waits until it is committed.
 
-        Raises `ApiError` with the ledger's code if the transaction is rejected.
+        A builder is signed only once, so it takes effect at most once, however often and through
+        whichever nodes it is committed. Raises `OutcomeUnknown` if it may still take effect,
+        `CommitRejected` if it breaks a ledger rule or has expired, and `UsageError` if the
+        builder is empty or has changed since its first commit.
         """
-        at_ms = await self.signing_ms(time.time_ns() // 1_000_000, builder.network.genesis_hash)
-        built = builder.sign(at_ms + VALIDITY_MS + builder.transfer_ms)
-        outcome = await self.submit(built.raw, built.attachments)
-        if (result := outcome.result) is not None and not result.ok:
-            cause = "the ledger rejected the transaction"
-            raise ApiError(result.code, cause, field=result.field, status=Kind.REJECTED.status)
-        return outcome.receipt or await self.receipt(built.id)
+        built = await self._sign_once(builder)
+        builder.copies_sent += 1  # Counted first, because the caller may cancel the request.
+        try:
+            outcome = await self.submit(built.raw, built.attachments)
+        except ApiError as error:
+            if not error.is_refusal:
+                raise OutcomeUnknown(error, built.id) from None
+            if builder.copies_sent == error.attempts == 1:
+                builder.copies_sent = 0
+                if error.code in REJECTIONS:
+                    raise CommitRejected(error.code, error.cause, error.fix, error.field) from None
+                raise
+            outcome = await self._final_outcome(built.signed, error)
+        if (result := outcome.result) is None:
+            raise OutcomeUnknown(unusable("the response contains no result"), built.id)
+        if not result.ok:
+            rule = REJECTIONS.get(result.code)
+            cause, fix = (rule.rule, rule.fix) if rule else ("the transaction was rejected", "")
+            raise CommitRejected(result.code, cause, fix, result.field)
+        return outcome
+
+    async def _sign_once(self, builder: TransactionBuilder) -> BuiltTransaction:
+        if not builder.size:
+            raise UsageError("builder.empty", "the builder has no actions", "add an action first")
+        at_ms = (
+            0 if builder.built else await self.signing_ms(now_ms(), builder.network.genesis_hash)
+        )
+        return builder.sign_once(at_ms + self.validity_ms + builder.transfer_ms)
+
+    async def _final_outcome(self, signed: SignedTransaction, refusal: ApiError) -> Submitted:
+        """Returns the outcome of the transaction `signed`, after the node has refused a repeat.
+
+        A node that is cut off judges by its own clock and an old state, while the others may have
+        committed the transaction. Only a block from after the expiry makes its `refusal` final.
+        """
+        try:
+            block_ms = await self.time_ms()
+            found = await self.transaction(signed.id)
+            if found.status == "committed":
+                return replace(found, receipt=await self.receipt(signed.id))
+        except ApiError as error:
+            raise OutcomeUnknown(error, signed.id) from None
+        if block_ms < BODY.decode(signed.body).valid_until_ms:
+            raise OutcomeUnknown(refusal, signed.id) from None
+        raise CommitRejected(
+            "transaction.expired",
+            "the transaction has expired without being committed",
+            "add the actions to a new builder, and commit that",
+        )
 
     async def receipt(self, transaction_id: bytes, checkpoint: Checkpoint | None = None) -> bytes:
         """Returns the encoded receipt of a committed transaction, without verifying it. With a
@@ -332,6 +384,21 @@ class Client:
         found = await self.get(endpoints.ORGANIZATIONS)
         return {each.id: each.acting for each in found.organizations}
 
+    async def organization_id(self, member: str, *, former_too: bool = False) -> bytes:
+        """Returns the owner ID of `member`. Raises `UsageError` if it is unknown, or if it is a
+        former member and `former_too` is false."""
+        acting = await self.organizations()
+        if member not in acting:
+            cause = f"unknown organization {member!r}"
+        elif acting[member] != member and not former_too:
+            cause = f"{member} is a former member"
+        else:
+            return organization_owner(member)
+        known = ", ".join(name for name, successor in acting.items() if name == successor)
+        raise UsageError(
+            "organization.unknown", f"{cause}; the members are {known}", "name one of the members"
+        )
+
     async def principal(self, principal: bytes) -> PrincipalEntry:
         """Returns a principal's ledger entry with its public keys."""
         return (await self.get(endpoints.PRINCIPAL, principal)).principal
@@ -427,11 +494,14 @@ class Client:
         path = f"/epcis/shipments/{quote(event_id, safe='')}"
         return await self._transport.download(path, {}, DOWNLOAD_BYTES_MAX)
 
-    async def write_fhir(self, transaction: bytes, headers: Mapping[str, str]) -> Any:
+    async def write_fhir(
+        self, transaction: bytes, headers: Mapping[str, str], *, once: bool = True
+    ) -> Any:
         """Posts a FHIR transaction Bundle to the caller's gateway, and returns the response Bundle.
-        The request is never retried, because that could store its resources twice."""
+        By default it is sent `once`, because a retry without an idempotency key could store its
+        resources twice."""
         headers = {"Content-Type": "application/fhir+json", **headers}
-        request = Request("POST", "/fhir/R4", {}, transaction, headers, once=True)
+        request = Request("POST", "/fhir/R4", {}, transaction, headers, once=once)
         return (await self._transport.call(request)).document()
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
@@ -455,6 +525,13 @@ class Client:
         await self._transport.call(Request("PUT", path, body=body, headers=headers))
 
 
+def http_session() -> aiohttp.ClientSession:
+    """Returns an HTTP session for a `Transport`, which applies its own time limits."""
+    return aiohttp.ClientSession(
+        timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
+    )
+
+
 @asynccontextmanager
 async def connect(
     base: str,
@@ -469,9 +546,7 @@ async def connect(
     `identity` is the principal ID and signing key to sign in with. Without it, only public routes
     are available. Attachments that total more than `inline_bytes_max` are uploaded separately.
     """
-    async with aiohttp.ClientSession(
-        timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
-    ) as session:
+    async with http_session() as session:
         transport = Transport(base, session, identity, retry_policy, tls=tls)
         yield Client(transport, inline_bytes_max=inline_bytes_max)
 

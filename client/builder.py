@@ -41,6 +41,7 @@ from client.crypto.note import seal_note
 from client.crypto.product_key import KEY_BYTES, seal_product_key
 from client.crypto.sealing import Random, seeded
 from client.crypto.shares import Custodians, commitment_of, split
+from client.errors import UsageError
 from client.transfers import transfer_s
 from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
@@ -175,7 +176,12 @@ class TransactionBuilder:
     custodians: Custodians | None = None
     """Who gets shares of the covered keys that this builder creates. Only a gateway may set it."""
     seed: bytes | None = field(default=None, repr=False)
-    """A secret with which another builder encrypts the same records to the same attachments."""
+    """A secret with which another builder encrypts the same records to the same attachments,
+    and gives the same consents the same IDs."""
+    built: BuiltTransaction | None = field(default=None, init=False, repr=False)
+    """The transaction that `Client.commit` has signed. Every later commit sends the same bytes."""
+    copies_sent: int = field(default=0, init=False)
+    """The number of commits in which a node may have accepted `built`."""
     _actions: list[Action] = field(default_factory=list)
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
@@ -385,7 +391,8 @@ class TransactionBuilder:
         `grantee` is a clinician's ID or an organization's owner ID. `standing` lists category keys
         to share with the consent. They are sealed to `reader`, the grantee's organization.
         """
-        chosen = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
+        random = self._random_for(b"consent", self.size, provision)
+        chosen = new_consent_id(patient, grantee, random(RANDOM_BYTES))
         consent = owned(chosen, self.sender.principal)
         assert reader is not None or not standing, "standing keys require a reader to seal them to"
         keys = tuple(
@@ -623,6 +630,22 @@ class TransactionBuilder:
             approvals += (Approval(principal, key.public, key.sign_raw(covered)),)
         signed = sign_transaction(transaction, self.sender.signing_key, genesis_hash, approvals)
         return BuiltTransaction(signed, tuple(self._attachments.values()), tuple(self._left_out))
+
+    def sign_once(self, valid_until_ms: int) -> BuiltTransaction:
+        """Signs the transaction on the first call, and returns the same one from then on. Raises
+        `UsageError` if anything was added in between."""
+        if (built := self.built) is None:
+            self.built = self.sign(valid_until_ms)
+            return self.built
+        body = BODY.decode(built.signed.body)
+        if self.sign(body.valid_until_ms, body.nonce).signed != built.signed:
+            raise UsageError(
+                "builder.changed",
+                f"the builder was changed after it was sent as transaction {built.id.hex()}",
+                "put only the new actions in a new builder; Client.transaction returns the "
+                "outcome of the earlier ones",
+            )
+        return built
 
     def _new_category(self, owner: bytes, category: bytes | None = None) -> CategoryName:
         chosen = self.random(CATEGORY_BYTES) if category is None else category

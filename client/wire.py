@@ -20,6 +20,8 @@ PATIENT_HEADER: Final = "Medlock-Patient"
 """The HTTP header that names the patient to whom every resource of a FHIR write must belong."""
 CORRECTION_HEADER: Final = "Medlock-Correction"
 """The HTTP header that, if `true`, lets a FHIR update change a Patient's identifying details."""
+CATEGORY_SYSTEM: Final = "urn:medlock:category"
+"""The code system of the FHIR tag that selects a record's category."""
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"
 """The path at which a node advertises its token endpoint."""
 

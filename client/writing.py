@@ -71,7 +71,8 @@ async def category_target(
     """
     wallet = reader.wallet
     patient = Recipient(owner, (await api.principal(owner)).key_for(wallet.organization))
-    readers = [patient]
+    # A node could name a key of its own, so a patient uses the one in their wallet.
+    readers = [recipient(wallet) if owner == wallet.principal else patient]
     members = {organization_owner(each.id): each for each in await api.members()}
     if wallet.author in members:
         readers.append(organization_recipient(members[wallet.author]))

@@ -772,8 +772,8 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "transaction.expired": Explanation(
             "The transaction has expired: block time has reached valid_until_ms.",
-            "Sign again with a later valid_until_ms. The expired transaction can no longer be "
-            "committed.",
+            "Sign again with a later valid_until_ms. If you sent the transaction before, first "
+            "check its status on a node whose latest block is from after the expiry.",
         ),
         "transaction.failed": Explanation(
             "The transaction hit a defect in Medlock, so the node dropped it.",

@@ -255,7 +255,7 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
             fix="have the removal proposed again with an active member as the successor",
         )
     await _check_no_shares(session, subject.organization, successor)
-    builder = session.builder()
+    builder = session.api.builder()
     builder.hand_over(proposal, keys[successor])
     made = await session.submit(builder, proposal=proposal, successor=successor)
     print_document(

@@ -160,7 +160,7 @@ async def vote(
     remaining validators for a removal, or from all validators for new rules.
     """
     statements = await _readiness_for(session, proposal, given, nodes)
-    builder = session.builder()
+    builder = session.api.builder()
     builder.vote(proposal, side, statements)
     ready = [each.readiness.member for each in statements]
     made = await session.submit(builder, proposal=proposal, side=side, ready=ready)
@@ -206,8 +206,8 @@ async def propose(session: Session, subject: Subject) -> None:
     """Opens a governance proposal for the change `subject`, and prints the proposal's ID."""
     member = concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
-        await session.organization(member)
-    builder = session.builder()
+        await session.api.organization_id(member)
+    builder = session.api.builder()
     opened = builder.open_proposal(subject)
     made = await session.submit(builder, proposal=opened, subject=to_document(subject))
     _warn_of_consequences(subject)

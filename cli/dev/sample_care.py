@@ -6,12 +6,11 @@ Steps that do not depend on each other run concurrently, so that they share bloc
 import asyncio
 import datetime as dt
 from collections.abc import Awaitable, Sequence
-from typing import Any
 
 from cli.dev.sample_users import HOSPITAL, OTHER, Users
-from cli.records.bundle_submission import Destination, put_bundle
 from cli.session import Session
 from client.builder import Provision, ProxyScope
+from client.fhir_writing import WrittenRecord
 from client.wallets.wallet import card
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import EmergencyClose
@@ -35,15 +34,15 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
         _register(users, at_other),
         enrolled,
     )
-    first = {each["type"]: bytes.fromhex(each["id"]) for each in reversed(records)}
+    first = {each.type: each.id for each in reversed(records)}
     patient = owner_of(first["Patient"])
     doctor, pharmacist = [await users.session(each) for each in ("demo-doctor", "demo-pharmacist")]
-    seen = [bytes.fromhex(each["id"]) for each in others if each["type"] == "Observation"]
+    seen = [each.id for each in others if each.type == "Observation"]
     await asyncio.gather(
         _share(users, patient, first, has_other=has_other),
         _request_access(await users.session("pharmacy"), patient),
         _propose_plan(doctor, first["CarePlan"]),
-        _request_erasure(await users.session(f"patient-{records[-1]['patient']}")),
+        _request_erasure(await users.session(f"patient-{owner_of(records[-1].id).hex()}")),
         pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
         *(doctor.api.content(each, None, "TREAT") for each in seen[:2]),
     )
@@ -52,7 +51,7 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
 
 async def _register(
     users: Users, people: Sequence[Person], *, with_keys: bool = False
-) -> list[dict[str, Any]]:
+) -> list[WrittenRecord]:
     """Registers sample patients of one hospital by storing their records. If `with_keys` is true,
     they get demo wallets. Returns each record's ID, patient and resource type."""
     if not people:
@@ -60,7 +59,7 @@ async def _register(
     now, hospital = dt.datetime.now(dt.UTC), people[0].hospital
     session = await users.session(hospital, hospital)
     raw = bundle([each for person in people for each in records_of(person, now)])
-    return list((await put_bundle(session.api, raw, Destination(demo_wallet=with_keys)))["records"])
+    return list((await session.api.write_record(raw, demo_wallet=with_keys)).records)
 
 
 async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_other: bool) -> None:
@@ -68,7 +67,7 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
     hospital B (`has_other`), that hospital then reads and adds records. `first` maps each FHIR
     resource type to the ID of the patient's first record of that type."""
     own = await users.session(f"patient-{patient.hex()}")
-    builder = own.builder()
+    builder = own.api.builder()
     for hospital in (HOSPITAL, OTHER):
         builder.grant_consent(
             patient, organization_owner(hospital), Provision("permit", ("TREAT",))
@@ -89,7 +88,7 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
         subject = {"reference": f"Patient/{patient.hex()}"}
         visits = bundle(list(history_at(OTHER, subject, dt.datetime.now(dt.UTC))))
         await asyncio.gather(
-            put_bundle(gateway, visits, Destination(patient)),
+            gateway.write_record(visits, patient=patient),
             cardiologist.content(first["Observation"], None, "TREAT"),
             reader.content(first["AllergyIntolerance"], None, "ETREAT"),
         )
@@ -104,7 +103,7 @@ async def _await_height(session: Session, height: int) -> None:
 
 async def _open_emergency(clinician: Session, patient: bytes) -> tuple[bytes, int]:
     """Opens a sample break-glass access. Returns its ID and the height of its block."""
-    builder = clinician.builder()
+    builder = clinician.api.builder()
     readers = await clinician.note_readers(patient, HOSPITAL, regulators=True)
     reason = builder.note(
         "Collapsed at the station and cannot name her allergies.", patient, readers
@@ -114,19 +113,19 @@ async def _open_emergency(clinician: Session, patient: bytes) -> tuple[bytes, in
 
 
 async def _request_access(pharmacy: Session, patient: bytes) -> None:
-    builder = pharmacy.builder()
+    builder = pharmacy.api.builder()
     text = "We would like to check your new prescription against your other medicines."
     builder.request_access(patient, ("TREAT",), note=await pharmacy.note(builder, text, patient))
     await pharmacy.commit(builder)
 
 
 async def _propose_plan(clinician: Session, record: bytes) -> None:
-    builder = clinician.builder()
+    builder = clinician.api.builder()
     builder.propose_plan(owner_of(record), await clinician.api.reference(record))
     await clinician.commit(builder)
 
 
 async def _request_erasure(patient: Session) -> None:
-    builder = patient.builder()
+    builder = patient.api.builder()
     builder.request_erasure(patient.wallet.principal)
     await patient.commit(builder)

@@ -26,8 +26,8 @@ from cli.dev.sample_users import (
     Users,
     app_request,
 )
-from cli.records.bundle_submission import now_ms
 from cli.supply.api_ledger import ApiLedger
+from client.api import now_ms
 from client.epcis.document import parse_document
 from client.epcis.planning import CaptureOptions, plan
 from client.event_capture import EventToCapture, add_event
@@ -182,7 +182,7 @@ async def _enroll(users: Users, member: str) -> None:
     """Registers a sample member's GLN, and enrolls its staff, patient app or temperature logger.
     Hospitals name key custodians, and hospital B opens a sample proposal and votes for it."""
     administrator = await users.session(member + ADMINISTRATOR)
-    builder = administrator.builder()
+    builder = administrator.api.builder()
     builder.add(PartyRegister(names.gln(member)))
     if member == WHOLESALER:
         keys = card(new_wallet("device", member, os.urandom))
@@ -255,7 +255,7 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
         events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
         *stock_events(HOSPITAL, now_ms()),
     )
-    builder = (await users.session(MANUFACTURER + ADMINISTRATOR)).builder()
+    builder = (await users.session(MANUFACTURER + ADMINISTRATOR)).api.builder()
     recall, report = builder.new_id(), builder.new_id()
     lot = names.lot(PRODUCT, PACKS["recalled"].lot)
     reports: list[Action] = [
@@ -291,7 +291,7 @@ async def _submit(
     """Commits `actions`, followed by any EPCIS events passed as further arguments, in one
     transaction. The sample user with the demo wallet named `wallet` signs it."""
     session = await users.session(wallet)
-    builder = session.builder()
+    builder = session.api.builder()
     for action in actions:
         builder.add(action)
     if made:

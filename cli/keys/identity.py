@@ -139,7 +139,7 @@ async def propose_keys(
     """Proposes a patient's first keys or a key recovery; `action` is the ledger action's class. The
     patient's device generates the keys in a co-signing session. `expected`, if given, is the
     fingerprint that the keys must have."""
-    change, actor = session.builder().new_case(patient), session.wallet.principal
+    change, actor = session.api.builder().new_case(patient), session.wallet.principal
     made = await submit_cosigned(
         session,
         Invitation("recovery.open" if action is RecoveryOpen else "patient.activate", patient),

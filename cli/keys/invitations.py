@@ -67,7 +67,7 @@ async def submit_cosigned(
         await remote.post("draft", draft)
         print_progress("Waiting for the other person's signature.")
         signature = await remote.wait_for(lambda each: each.signature)
-        builder = session.builder()
+        builder = session.api.builder()
         builder.add(draft.action)
         builder.add_approval(
             Approval(card.id, card.signing_key, signature), draft.nonce, draft.valid_until_ms

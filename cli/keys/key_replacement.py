@@ -53,7 +53,7 @@ async def replace_own_keys(
             "The new keys are saved in the wallet. If this command is interrupted, run it again."
         )
         new_key = SigningKey(pending.pending_signing_seeds[-1])
-        builder = session.builder()
+        builder = session.api.builder()
         builder.rotate_keys(
             wallet.principal, new_key, pending_card(pending).encryption_key, overlap_ms
         )

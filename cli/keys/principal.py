@@ -61,7 +61,7 @@ async def enroll(session: Session, card: GenesisPrincipal) -> None:
 
     CARD is a file with the output of `medlock wallet show --card --json`, or - for stdin.
     """
-    builder, member = session.builder(), session.wallet.organization
+    builder, member = session.api.builder(), session.wallet.organization
     builder.enroll(card)
     made = await session.submit(builder, principal=card.id, kind=card.kind, organization=member)
     print_document(

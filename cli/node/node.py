@@ -275,10 +275,10 @@ class _Announcer:
         which may be another node. Returns the JSON output of `medlock node announce`."""
         genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
         network = Network(genesis.chain_id, genesis.hash)
-        async with via.connect() as (api, _):
-            session = Session(via, api, network)
+        async with via.connect() as (api, transport):
+            session = Session.open(via, transport, network)
             try:
-                await session.organization(keys.member)
+                await session.api.organization_id(keys.member)
             except ApiError as error:
                 # A node that has not synced yet knows only the founders' wallets.
                 if error.code == "auth.not_verified" and via == self.own:

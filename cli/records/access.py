@@ -27,11 +27,11 @@ from cli.options import (
 )
 from cli.output import one_line, print_document, print_list
 from cli.records.bundle_submission import ledger_ms
-from cli.records.category import category_label
-from cli.records.consent import add_grant
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import Provision
+from client.categories import category_label
+from client.consents import add_grant
 from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
@@ -74,7 +74,7 @@ async def request(
     The request is recorded on the chain.
     """
     until_ms = await expiry.resolve(session)
-    covered, builder = await session.categories(patient, categories), session.builder()
+    covered, builder = await session.categories(patient, categories), session.api.builder()
     sealed = await session.note(builder, note, patient)
     requested = builder.request_access(patient, purposes or ("TREAT",), covered, until_ms, sealed)
     made = await session.submit(builder, request=requested, patient=patient)
@@ -139,7 +139,7 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     """
     until_ms = await expiry.resolve(session)
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
-    patient, builder, granted = owner_of(request), session.builder(), None
+    patient, builder, granted = owner_of(request), session.api.builder(), None
     if effect == "permit":
         provision = Provision(
             "permit",
@@ -148,7 +148,9 @@ async def decide(  # noqa: PLR0913 - one parameter per option
             valid_until_ms=until_ms or entry.valid_until_ms,
         )
         grantee = clinician or organization_owner(entry.organization)
-        granted = await add_grant(session, builder, patient, grantee, provision, standing=standing)
+        granted = await add_grant(
+            session.api, builder, patient, grantee, provision, standing=standing
+        )
     builder.add(AccessDecide(request, effect, granted))
     made = await session.submit(
         builder, request=request, effect=effect, organization=entry.organization, consent=granted
@@ -213,7 +215,7 @@ async def disputes(session: Session) -> None:
 @personal_command
 async def dispute(session: Session, access: bytes, note: str | None) -> None:
     """Dispute a read in a patient's access log. A privacy officer must then respond."""
-    patient, builder = owner_of(access), session.builder()
+    patient, builder = owner_of(access), session.api.builder()
     # The patient's hospital is needed only as a recipient of the note.
     home = () if note is None else ((await session.api.principal(patient)).organization,)
     sealed = await session.note(builder, note, patient, *home, regulators=True)
@@ -229,7 +231,7 @@ async def dispute(session: Session, access: bytes, note: str | None) -> None:
 @personal_command
 async def resolve(session: Session, access: bytes, outcome: Outcome, note: str | None) -> None:
     """Resolve a disputed read, as an auditor of the patient's hospital or of a regulator."""
-    builder = session.builder()
+    builder = session.api.builder()
     builder.add(AccessResolve(access, outcome, await session.note(builder, note, owner_of(access))))
     made = await session.submit(builder, access=access, outcome=outcome)
     print_document(made, f"dispute resolved as {outcome} at height {made['height']}")

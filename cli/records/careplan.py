@@ -21,14 +21,13 @@ from cli.options import (
     required_patient_option,
 )
 from cli.output import column_table, print_document, print_list
-from cli.records.bundle_submission import Destination, idempotency_key, put_bundle
-from cli.records.category import GENERAL, category_tag
-from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
+from cli.records.bundle_submission import idempotency_key
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.bundle import read_entries
+from client.categories import GENERAL
 from client.crypto.content import content_id_of, reference_of
-from client.errors import ApiError, NotARecipient
+from client.errors import AccessDenied, ApiError, NoGateway, NotARecipient
 from client.fhir_json import DOCUMENT_BYTES_MAX, Value, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
@@ -38,7 +37,6 @@ from gateway.fhir.careplans import citations, without_ledger_extensions
 from ledger.ids import owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
-from node.operator.errors import RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
 """The ledger does not reveal which record holds a care plan, so commands try the patient's records,
@@ -80,7 +78,7 @@ careplan = click.Group("careplan")
 async def propose(session: Session, file: bytes, patient: bytes, category: str) -> None:
     """Store a FHIR CarePlan as a record and propose it to the patient, as a clinician."""
     record, reference = await _put(session, patient, file, category)
-    builder = session.builder()
+    builder = session.api.builder()
     plan = builder.propose_plan(patient, reference)
     made = await session.submit(builder, plan=plan, version=1, record=record, patient=patient)
     print_document(made, f"care plan {made['plan']}\nproposed at height {made['height']}")
@@ -151,7 +149,7 @@ async def respond(
 ) -> None:
     """Respond to a plan, as the patient or a proxy. Replaces any earlier response."""
     current = (await session.find(endpoints.CARE_PLANS, plan, "care plan")).entry
-    version, builder = version or current.version, session.builder()
+    version, builder = version or current.version, session.api.builder()
     sealed = await session.note(builder, note, owner_of(plan), current.organization)
     builder.add(CarePlanRespond(plan, version, answer, sealed))
     made = await session.submit(builder, plan=plan, version=version, answer=answer)
@@ -174,11 +172,12 @@ async def _put(
 ) -> tuple[bytes, bytes]:
     """Stores a care plan as a record. Returns the record's ID, and the keyed hash by which the
     plan's proposal on the ledger refers to the record without revealing it."""
-    destination = Destination(patient, category_tag(category))
+    chosen = None if category == GENERAL else category
     with idempotency_key(session.endpoint.unlocked, content, patient) as key:
-        done = await put_bundle(session.api, content, destination, key)
-    record = bytes.fromhex(done["records"][0]["id"])
-    return record, await session.api.reference(record)
+        done = await session.api.write_record(
+            content, patient=patient, category=chosen, idempotency_key=key
+        )
+    return done.id, await session.api.reference(done.id)
 
 
 async def _content(
@@ -193,7 +192,7 @@ async def _content(
     ]
     found = [each for each in authored if each.entry.timestamp_ms <= plan.proposed_ms]
     found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
-    reader = session.reader()
+    reader = session.api.reader()
     for each in found[
         : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
     ]:
@@ -217,10 +216,12 @@ async def _content(
 async def _read_candidate(session: Session, record: bytes) -> dict[str, Value] | None:
     """Returns the resource in a record that may be a care plan. Returns None if the session's
     wallet may not read the record, or if the record is too large or not a JSON object."""
-    claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
     try:
-        resource = parse(await open_record(session, record, None, claim, RESPONSE_BYTES_MAX))
-    except (RecordDenied, NotARecipient, InvalidMessage):
+        read = await session.api.read_record(record, bytes_max=RESPONSE_BYTES_MAX)
+        resource = parse(read.content)
+    except NoGateway:
+        raise
+    except (AccessDenied, NotARecipient, InvalidMessage):
         return None
     except ApiError as error:
         if error.status in _UNREADABLE:

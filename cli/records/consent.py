@@ -23,17 +23,14 @@ from cli.options import (
 )
 from cli.output import format_time, print_document, print_list
 from cli.records.bundle_submission import ledger_ms
-from cli.records.category import GENERAL
 from cli.session import Session, member_command, personal_command
 from client import endpoints
-from client.builder import Provision, TransactionBuilder
-from client.crypto.category import CategoryKey, CategoryName, Recipient
-from client.writing import organization_recipient
-from ledger.access.decision import Considered, covers_category
+from client.builder import Provision
+from client.categories import GENERAL
+from ledger.access.decision import Considered
 from ledger.ids import grantee_of, organization_owner
-from ledger.schema.consent import ConsentEntry, ConsentRevoke
-from ledger.schema.fields import STANDING_KEYS_MAX, Period, Purpose
-from node.operator.errors import InvalidArgument
+from ledger.schema.consent import ConsentEntry
+from ledger.schema.fields import Period, Purpose
 
 REVOCATION_EFFECT: Final = "This consent allows no further reads. Earlier reads cannot be undone."
 
@@ -83,29 +80,28 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     the grantee's earlier permissions within its scope.
     """
     until_ms = await expiry.resolve(session)
-    owner, builder = session.patient(patient), session.builder()
+    owner = session.patient(patient)
     covered = await session.categories(owner, categories)
     period = None if recorded_from is None else Period(recorded_from, recorded_until)
     provision = Provision(
         "deny" if deny else "permit", purposes, covered, period, from_ms, until_ms
     )
-    reader = await session.grantee(grantee)
-    granted = await add_grant(session, builder, owner, reader, provision, standing=standing)
-    made = await session.submit(
-        builder,
-        consent=granted,
-        patient=owner,
-        grantee=grantee,
-        effect=provision.effect,
-        purposes=purposes,
-        categories=[each.hex() for each in covered],
-        valid_until_ms=until_ms,
-        standing=standing,
-    )
-    stored = await session.api.get(endpoints.CONSENT, granted)
+    granted = await session.api.grant_consent(grantee, provision, patient=owner, standing=standing)
+    made: dict[str, Any] = {
+        "consent": granted.id.hex(),
+        "patient": owner.hex(),
+        "grantee": grantee,
+        "effect": provision.effect,
+        "purposes": purposes,
+        "categories": [each.hex() for each in covered],
+        "valid_until_ms": until_ms,
+        "standing": standing,
+        "transaction": granted.transaction and granted.transaction.hex(),
+        "height": granted.height,
+    }
     made["exemptions"] = [
         each.explanation + (f" Its ID is {each.consent.hex()}." if each.consent else "")
-        for each in stored.exemptions
+        for each in granted.exemptions
     ]
     text = (
         f"consent {made['consent']}\nas of height {made['height']}, {grantee} "
@@ -122,7 +118,8 @@ async def grant(  # noqa: PLR0913 - one parameter per option
 @personal_command
 async def revoke(session: Session, consent: bytes) -> None:
     """Revoke a consent, starting with the next block."""
-    made = await session.submit(ConsentRevoke(consent), consent=consent)
+    done = await session.api.revoke_consent(consent)
+    made = {"consent": consent.hex(), "transaction": done.id.hex(), "height": done.height}
     print_document(made, f"revoked at height {made['height']}. {REVOCATION_EFFECT}")
 
 
@@ -220,60 +217,6 @@ async def explain(
         text.append(f"  {each['consent']} {verb} {each['grantee']}; it specifies {parts}")
     extra = {"actor": actor.hex(), "purpose": purpose, "considered": considered}
     print_document(to_document(found) | extra, "\n".join(text))
-
-
-async def add_grant(
-    session: Session,
-    builder: TransactionBuilder,
-    patient: bytes,
-    grantee: bytes,
-    provision: Provision,
-    *,
-    standing: bool,
-) -> bytes:
-    """Adds a consent with the terms in `provision` to the transaction in `builder`, and returns its
-    ID. If `standing` is true, also gives the grantee the current keys of the covered categories."""
-    if not standing:
-        return builder.grant_consent(patient, grantee, provision)
-    if provision.effect == "deny":
-        raise InvalidArgument("--standing grants keys, so it cannot be used to deny access")
-    reader = await _organization(session, grantee)
-    keys = await _standing_keys(session, patient, provision, reader.id)
-    return builder.grant_consent(patient, grantee, provision, keys, reader)
-
-
-async def _organization(session: Session, grantee: bytes) -> Recipient:
-    for member in await session.api.members():
-        if organization_owner(member.id) == grantee:
-            return organization_recipient(member)
-    raise InvalidArgument(
-        "--standing works only for organizations, not for a clinician",
-        fix="grant the consent to the clinician's organization",
-    )
-
-
-async def _standing_keys(
-    session: Session, patient: bytes, provision: Provision, reader: bytes
-) -> tuple[CategoryKey, ...]:
-    """Returns the current keys of the patient's categories that a consent's terms (`provision`)
-    cover. Omits the keys that `reader`, the grantee organization, already has."""
-    given = {
-        (each.category, each.author, each.epoch)
-        async for each in session.api.items(endpoints.KEY_GRANTS, patient)
-        if each.reader == reader and each.entry.sealed is not None
-    }
-    opener, keys = session.reader(), []
-    async for each in session.api.items(endpoints.CATEGORIES, patient):
-        scope = (each.category, each.author, each.entry.epoch)
-        wanted = covers_category(provision.effect, provision.categories, patient, each.category)
-        if wanted and each.author != reader and scope not in given:
-            keys.append(await opener.category_key(CategoryName(patient, *scope)))
-    if len(keys) > STANDING_KEYS_MAX:
-        raise InvalidArgument(
-            f"{len(keys)} keys are too many for one grant; the maximum is {STANDING_KEYS_MAX}",
-            fix="limit the grant with --category",
-        )
-    return tuple(keys)
 
 
 def _status(entry: ConsentEntry, at_ms: int) -> str:

@@ -41,7 +41,7 @@ async def open_command(
     emergency summary unless the consortium's policy allows more. The access is visible to the
     patient, expires automatically, and must be reviewed by the patient's hospital or a regulator.
     """
-    covered, builder = await session.categories(patient, categories), session.builder()
+    covered, builder = await session.categories(patient, categories), session.api.builder()
     home = (await session.api.principal(patient)).organization
     readers = await session.note_readers(patient, home, regulators=True)
     opened = builder.open_emergency(patient, builder.note(note, patient, readers), covered)
@@ -73,7 +73,7 @@ async def review(session: Session, emergency: bytes, outcome: Outcome, note: str
 
     Requires an auditor of the patient's hospital or of a regulator.
     """
-    builder, sealed = session.builder(), None
+    builder, sealed = session.api.builder(), None
     if note is not None:
         opener = (await session.find(endpoints.EMERGENCIES, emergency, "emergency")).entry
         patient = owner_of(emergency)

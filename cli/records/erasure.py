@@ -9,9 +9,9 @@ from msgspec.structs import astuple
 from cli.arguments import hex_id, require
 from cli.options import entry_document, patient_option
 from cli.output import column_table, print_document, print_list
-from cli.records.category import category_label
 from cli.session import Session, administrator_command, member_command, personal_command
 from client import endpoints
+from client.categories import category_label
 from client.models.patients import ListedErasure
 from client.wallets.wallet import Wallet
 from ledger.ids import owner_of
@@ -37,7 +37,7 @@ async def request(
     session: Session, patient: bytes | None, record: bytes | None, category: str | None
 ) -> None:
     """Request the erasure of all of a patient's records, or of one record or category."""
-    owner, builder = session.patient(patient), session.builder()
+    owner, builder = session.patient(patient), session.api.builder()
     scope = None if category is None else await session.category(owner, category)
     requested = builder.request_erasure(owner, scope, record)
     made = await session.submit(builder, erasure=requested, patient=owner)

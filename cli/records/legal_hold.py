@@ -11,9 +11,9 @@ from cli.options import (
     required_patient_option,
 )
 from cli.output import print_document, print_list
-from cli.records.category import category_label
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
+from client.categories import category_label
 from ledger.schema.care import HoldLift
 
 legal_hold = click.Group("legal-hold")
@@ -29,7 +29,7 @@ async def place(session: Session, patient: bytes, category: str | None, note: st
 
     Requires an administrator or auditor of the patient's hospital or of a regulator.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     scope = None if category is None else await session.category(patient, category)
     sealed = await session.note(builder, note, patient, regulators=True)
     hold = builder.place_hold(patient, scope, sealed)

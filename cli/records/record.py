@@ -9,21 +9,14 @@ from chain.document import to_document
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.options import patient_option, read_purpose_option
 from cli.output import column_table, print_content, print_document
-from cli.records.bundle_submission import Destination, idempotency_key, put_bundle, transaction_of
-from cli.records.category import GENERAL, category_tag
-from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
+from cli.records.bundle_submission import idempotency_key
 from cli.session import Session, member_command
 from client import endpoints
-from client.bundle import read_entries
-from client.crypto.sealing import seeded
-from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
+from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
-from client.writing import category_target
-from gateway.fhir.labels import is_labeled
-from ledger.ids import new_record_id
+from client.logged_reading import KEY_GRANT_S
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry
-from node.operator.errors import TransactionRejected
 
 record = click.Group("record")
 
@@ -62,53 +55,24 @@ async def put(
     """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     with idempotency_key(session.endpoint.unlocked, raw, patient) as key:
-        if session.wallet.kind == "patient":
-            name = "restricted" if is_labeled(parse(raw), ()) else category or GENERAL
-            done = await _report(session, raw, session.patient(patient), name, key)
-        else:
-            tag = category and (category_tag(category) or GENERAL)
-            destination = Destination(patient, tag, not no_demo_wallet)
-            done = await put_bundle(session.api, raw, destination, key)
+        written = await session.api.write_record(
+            raw,
+            patient=patient,
+            category=category,
+            idempotency_key=key,
+            demo_wallet=not no_demo_wallet,
+        )
+    done: dict[str, Any] = {
+        "transaction": written.transaction and written.transaction.hex(),
+        "height": written.height,
+        "records": [
+            {"id": each.id.hex(), "patient": each.patient and each.patient.hex(), "type": each.type}
+            for each in written.records
+        ],
+    }
     records = column_table(done["records"], type="type", record="id", patient="patient")
     head = f"transaction {done['transaction']} at height {done['height']}"
     print_document(done, f"{head if done['transaction'] else 'stored'}\n{records}")
-
-
-async def _report(
-    session: Session, raw: bytes, patient: bytes, category: str, key: str
-) -> dict[str, Any]:
-    """Stores the FHIR file `raw` as records that the patient wrote, under the patient's own
-    category key.
-
-    The record IDs derive from the idempotency `key`, so the ledger accepts the records only once.
-    """
-    random = seeded(key.encode() + category.encode())
-    resources = {
-        new_record_id(patient, random(16), session.wallet.author): each
-        for _, each in read_entries(raw)
-    }
-    first = next(iter(resources))
-
-    async def is_stored() -> bool:
-        return (await transaction_of(session.api, first))["transaction"] is not None
-
-    if not await is_stored():
-        chosen = await session.category(patient, category)
-        target = await category_target(session.api, session.reader(), patient, chosen)
-        builder = session.builder()
-        category_key = target.write_key(builder)
-        for record_id, each in resources.items():
-            builder.put(canonical(each), category_key, record_id)
-        try:
-            await session.commit(builder)
-        except TransactionRejected:
-            if not await is_stored():  # An earlier attempt may have been committed just now.
-                raise
-    records = [
-        {"id": record_id.hex(), "patient": patient.hex(), "type": each["resourceType"]}
-        for record_id, each in resources.items()
-    ]
-    return await transaction_of(session.api, first) | {"records": records}
 
 
 @record.command()
@@ -143,8 +107,10 @@ async def get(
     Clinicians read through their organization's gateway, which limits this command to records of
     64 MiB. They can download a larger Binary from the FHIR API.
     """
-    claim = Claim(actor or session.wallet.principal, purpose, wait_s)
-    print_content(await open_record(session, record, version, claim))
+    read = await session.api.read_record(
+        record, purpose, version=version, actor=actor, wait_s=wait_s
+    )
+    print_content(read.content)
 
 
 @record.command("list")

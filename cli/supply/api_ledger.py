@@ -6,10 +6,9 @@ from itertools import product
 from typing import TypeVar
 
 from chain.errors import InvalidMessage, Kind, Rejected
-from cli.records.bundle_submission import now_ms
 from cli.session import Session
 from client import endpoints
-from client.api import Argument, Submitted
+from client.api import Argument, Submitted, now_ms
 from client.builder import TransactionBuilder
 from client.committed_events import download_document, read_event
 from client.crypto.category import CategoryKey, CategoryName
@@ -33,11 +32,11 @@ class ApiLedger:
         self._session = session
         self._api = session.api
         self._chain_id = session.network.chain_id
-        self._reader = session.reader()
+        self._reader = session.api.reader()
         self._products = session.products()
         self.wallet = session.wallet
         self.now_ms = now_ms
-        self.builder = session.builder
+        self.builder = session.api.builder
         self.value = session.api.value
         self.parameters = session.api.parameters
         self.committed: Submitted | None = None

@@ -24,7 +24,7 @@ async def customers(session: Session, recall: bytes) -> None:
 
     The customers and orders come from the encrypted EPCIS events that you captured.
     """
-    reader, rows = session.reader(), list[dict[str, Any]]()
+    reader, rows = session.api.reader(), list[dict[str, Any]]()
     async for each in session.api.items(endpoints.DISPENSINGS, recall, to="outside"):
         event = await read_event(reader, session.api, session.network.chain_id, each.event)
         rows.append(

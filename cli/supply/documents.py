@@ -25,7 +25,7 @@ _DOCUMENTS_MAX: Final = 32
 async def add_documents(session: Session, trace: dict[str, Any]) -> None:
     """Adds a `document` field to each step of `trace`, an item's history. The field has the step's
     decrypted EPCIS event, or None if this wallet cannot decrypt the event."""
-    reader, parties, products = session.reader(), Parties(session), session.products()
+    reader, parties, products = session.api.reader(), Parties(session), session.products()
     for step in (each for leg in trace["legs"] for each in leg["steps"]):
         entry: EventEntry = from_document(EventEntry, step["event"], "event")
         step["document"] = await _opened(session, reader, parties, products, entry)
@@ -50,7 +50,7 @@ async def latest_location(session: Session, item: str) -> str | None:
         if each.organization == session.wallet.organization and each.error is None
     ]
     own.sort(key=lambda each: each.event_time_ms)
-    reader, parties, products = session.reader(), Parties(session), session.products()
+    reader, parties, products = session.api.reader(), Parties(session), session.products()
     for entry in reversed(own[-_DOCUMENTS_MAX:]):
         if entry.step == "shipping":
             break

@@ -69,7 +69,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
             "finding patients requires an organization's service wallet",
             fix="use --as with the service wallet that captured the dispensing events",
         )
-    search = _Search(session, session.reader(), keys, names, session.products())
+    search = _Search(session, session.api.reader(), keys, names, session.products())
     given = [
         await search.result(to_document(each))
         async for each in session.api.items(endpoints.DISPENSINGS, recall, organization=member)

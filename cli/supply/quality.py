@@ -104,7 +104,7 @@ async def open_command(
     """
     scope = tuple(sorted(set(scope)))
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
-    builder = session.builder()
+    builder = session.api.builder()
     opened = builder.new_id()
     sealed = await seal_note(session, builder, note, everybody=True)
     builder.add(RecallOpen(opened, scope, outcomes, recall_class, sealed))
@@ -325,7 +325,7 @@ async def place(
 
     A manufacturer or regulator quarantines a lot or product for all members.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     sealed = await seal_note(session, builder, note)
     builder.add(QuarantinePlace(await ledger_name(session, subject), reason, sealed))
     made = await session.submit(builder, subject=subject.name, reason=reason)
@@ -343,7 +343,7 @@ async def place(
 async def lift(session: Session, subject: Scanned, organization: str | None) -> None:
     """Lift a quarantine that you placed. A regulator can lift any quarantine."""
     placed_by = organization or session.wallet.organization or ""
-    await session.organization(placed_by, former_too=True)
+    await session.api.organization_id(placed_by, former_too=True)
     action = QuarantineLift(await ledger_name(session, subject), placed_by)
     made = await session.submit(action, subject=subject.name, organization=placed_by)
     await print_goods(
@@ -366,7 +366,7 @@ async def dispose(session: Session, item: Scanned, disposal: Disposal, note: str
 
     Only the manufacturer's quality unit (its administrators and auditors) can decide this.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     sealed = await seal_note(session, builder, note)
     builder.add(ExcursionDispose(await ledger_name(session, item), disposal, sealed))
     made = await session.submit(builder, item=item.name, disposal=disposal)
@@ -394,7 +394,7 @@ async def report(session: Session, item: Scanned, reason: SuspectReason, note: s
     The pack is blocked if you are its custodian, receiver or manufacturer, or a regulator. Identify
     goods without serial numbers by their lot.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     reported = builder.new_id()
     sealed = await seal_note(session, builder, note)
     builder.add(SuspectReport(reported, await ledger_name(session, item), reason, sealed))
@@ -432,7 +432,7 @@ async def request(session: Session, item: Scanned, lot: str | None, expiry: int 
     A full barcode includes the lot and expiry date. Identify goods without serial numbers by their
     lot.
     """
-    lot, requested = lot or item.lot, session.builder().new_id()
+    lot, requested = lot or item.lot, session.api.builder().new_id()
     expires_ms = item.expires_ms if expiry is None else expiry
     facts = None if lot is None else LotFacts(quote(lot, safe=""), expires_ms)
     action = VerificationRequest(requested, await ledger_name(session, item), facts)
@@ -454,7 +454,7 @@ async def respond(
 
     `suspect` and `counterfeit` block the pack; `genuine` unblocks it.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     builder.add(VerificationRespond(verification, verdict, await seal_note(session, builder, note)))
     made = await session.submit(builder, verification=verification, verdict=verdict)
     print_document(made, f"{verdict}, recorded at height {made['height']}")
@@ -489,7 +489,7 @@ async def claim(session: Session, decision: str, member: str, claims: tuple[byte
     `medlock supply alerts` lists the claims. Once they are upheld, MEMBER gets the goods by
     capturing its supplier's file again.
     """
-    builder = session.builder()
+    builder = session.api.builder()
     for each in dict.fromkeys(claims):
         builder.add(ClaimDecide(member, each, decision == "uphold"))
     made = await session.submit(builder, decision=decision)

@@ -121,7 +121,7 @@ async def alerts(session: Session, since: int | None, organization: str | None) 
     unanswered requests to verify a pack.
     """
     if organization is not None:
-        await session.organization(organization, former_too=True)
+        await session.api.organization_id(organization, former_too=True)
     result = to_document(await session.api.supply_alerts(since, organization))
     await print_goods(session, result, "\n".join(_alert_lines(result)))
 

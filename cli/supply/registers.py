@@ -165,7 +165,7 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
         kept = {name: it for name, it in asdict(known).items() if name in _CORRECTABLE}
         action = replace(action, **kept)
     action = replace(action, **_changes(**given))
-    builder, member = session.builder(), session.wallet.organization
+    builder, member = session.api.builder(), session.wallet.organization
     if hidden:
         builder.register_product(action, await _own_readers(session))
     else:
@@ -206,7 +206,7 @@ async def share(session: Session, gtin: str, member: str) -> None:
     Only the manufacturer can do this, and it cannot be revoked. With the key, the member can
     identify every current and future pack that it sees.
     """
-    await session.organization(member)
+    await session.api.organization_id(member)
     manufacturer = (await session.api.get(endpoints.PRODUCT, gtin)).product.manufacturer
     if manufacturer != session.wallet.organization:
         raise InvalidArgument(
@@ -219,7 +219,7 @@ async def share(session: Session, gtin: str, member: str) -> None:
             fix="to hide serial numbers, register another GTIN with --hidden",
         )
     (reader,) = (each for each in await session.api.members() if each.id == member)
-    builder = session.builder()
+    builder = session.api.builder()
     builder.share_product(gtin, secret, member, organization_recipient(reader))
     made = await session.submit(builder, product=gtin, shared_with=member)
     await print_goods(
@@ -240,7 +240,7 @@ async def assign_product(session: Session, gtin: str, member: str) -> None:
 
 
 async def _assign(session: Session, key: str, member: str) -> None:
-    await session.organization(member)
+    await session.api.organization_id(member)
     made = await session.submit(RegisterAssign(key, member), key=key, offered_to=member)
     await print_goods(session, made, f"offered {key} to {member} at height {made['height']}")
 

@@ -14,9 +14,9 @@ from typing import Final, Protocol
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.fhir_json import canonical, parse
+from client.labels import is_labeled
 from gateway.fhir.bundles import Resource
 from gateway.fhir.identity import to_pseudonym, to_record
-from gateway.fhir.labels import is_labeled
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Step

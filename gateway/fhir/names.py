@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from client.fhir_json import Value
+from client.wire import CATEGORY_SYSTEM
 from gateway.fhir.identity import pseudonym
 
 Resource: TypeAlias = dict[str, Value]
@@ -19,7 +20,7 @@ PRINCIPAL: Final = "urn:medlock:principal"
 """The identifier system for people, devices and services on the chain (32 hex digits)."""
 RECORD: Final = "urn:medlock:record"
 """The identifier system for record ids (64 hex digits), in references without a resource type."""
-CATEGORY: Final = "urn:medlock:category"
+CATEGORY: Final = CATEGORY_SYSTEM
 """The code system for a patient's categories, which are deliberately opaque (32 hex digits)."""
 TRANSACTION: Final = "urn:medlock:transaction"
 """The identifier system for ledger transactions (64 hex digits)."""

@@ -363,7 +363,10 @@ class CommitTimeout(OperatorError):
     number, code, kind = "E040", "transaction.timeout", Kind.OUTCOME_UNKNOWN
     cause = "timed out waiting for the commit"
     why = "a quorum of validators must be connected and agree"
-    fix = "run medlock why-stalled to see which votes are missing; it is safe to send again"
+    fix = (
+        "run medlock why-stalled to see which votes are missing; the transaction may still commit, "
+        "so check its outcome before you run the command again"
+    )
 
 
 class NetworkNotReady(OperatorError):

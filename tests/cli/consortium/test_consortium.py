@@ -24,9 +24,8 @@ from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
 from chain.types import DAY_MS
 from cli.output import format_time
-from cli.records.bundle_submission import now_ms
 from cli.session import VALIDITY_MS
-from client.api import connect
+from client.api import connect, now_ms
 from client.builder import TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.shares import Custodians

@@ -12,9 +12,12 @@ import pytest
 
 from cli.options import end_timestamp, timestamp
 from cli.records import bundle_submission
+from client.api import now_ms
 from client.builder import TransactionBuilder
 from client.crypto.category import SealedAttachment
 from client.genesis_file import save_genesis
+from client.logged_reading import Content
+from client.wallet_client import WalletClient
 from client.wallets.wallet import load_wallet, recipient, update_wallet
 from ledger.codes import REJECTIONS
 from ledger.ids import derived_categories
@@ -193,9 +196,8 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
         cli.ok(
             "proxy", "appoint", *aunt, "--permission", "read", "--days", "30", "--as", cli.patient
         )
-    right = bundle_submission.now_ms
+    right = now_ms
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: right() - 3_600_000)
-    monkeypatch.setattr("cli.session.now_ms", bundle_submission.now_ms)
     (consent,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
     (proxy,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
     assert (consent["status"], proxy["status"]) == ("active", "active")
@@ -351,7 +353,7 @@ def test_care_plan_is_shown_even_if_it_cites_a_record_that_is_not_json(
 ) -> None:
     author = ("--patient", cli.pseudonym, "--as", "hospital-a-doctor")
     plan = cli.ok("careplan", "propose", SAMPLES / "care-plan.json", *author)["plan"]
-    monkeypatch.setattr("cli.records.careplan.open_record", AsyncMock(return_value=b"%PDF\xff"))
+    monkeypatch.setattr(WalletClient, "read_record", AsyncMock(return_value=Content(b"%PDF\xff")))
     shown = cli.ok("careplan", "show", plan, "--as", cli.patient)
     assert (shown["version"], shown["document"]) == (1, None)
 

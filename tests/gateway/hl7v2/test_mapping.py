@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from client.fhir_json import Number, canonical
-from gateway.fhir.labels import is_labeled
+from client.labels import is_labeled
 from gateway.fhir.validation import validate
 from gateway.hl7v2.conversion import MERGES, convert
 from gateway.hl7v2.message import Rejected, parse, read_header

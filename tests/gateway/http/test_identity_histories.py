@@ -12,14 +12,15 @@ from typing import Any
 
 import pytest
 
-from cli.records.bundle_submission import Destination, put_bundle
 from client.api import Client
 from client.errors import ApiError
 from client.fhir_json import canonical, parse
+from client.fhir_writing import Destination, put_bundle
 from client.transport import Request, Response
 from tests.gateway.http.feeds import CORRECTION, Feed, by, named, requesting, stub
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
 from tests.gateway.http.patients import duplicates, repaired
+from tests.support.randomness import random_bytes
 
 PASSPHRASE = b"correct horse"
 PEOPLE = 7
@@ -192,13 +193,13 @@ class History:
         raw = json.dumps(person.resource(self.rng)).encode()
         where = Destination(claimed)
         try:
-            done = await put_bundle(Client(transport), raw, where)
+            done = await put_bundle(Client(transport), raw, where, random_bytes(16).hex())
         except ApiError as failure:
             if failure.status != 409:
                 raise
             return
         await self.harness.settled()
-        self.admitted(person, done["records"][0]["id"])
+        self.admitted(person, done.id.hex())
 
     async def update(self, person: Person) -> None:
         """Updates a random Patient, who may be a different person."""

@@ -5,16 +5,14 @@ pseudonym. All other IDs are random, including that of a patient's general categ
 can therefore be identified only if the wallet has its key, or if the patient has no other category.
 """
 
+import re
 from typing import Final
 
-import click
-
-from cli.arguments import hex_id
 from client import endpoints
 from client.api import Client
+from client.errors import UsageError
 from client.wallets.wallet import Wallet
 from ledger.ids import derived_categories, organization_owner
-from node.operator.errors import InvalidArgument
 
 GENERAL: Final = "general"
 """The name of the category that is created when a patient is registered."""
@@ -41,7 +39,8 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
         return found.pop()
     kept = _general_in_wallet(wallet, patient)
     if kept is None or kept not in found:
-        raise InvalidArgument(
+        raise UsageError(
+            "category.ambiguous",
             "this wallet cannot determine which of the patient's categories is the general one",
             fix=(
                 "pass the category's ID (see medlock record list), or omit it to mean all "
@@ -51,19 +50,20 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
     return kept
 
 
-def category_tag(name: str) -> str | None:
+def category_tag(name: str) -> str:
     """Returns the code for the FHIR tag that tells the gateway to store a resource in the category
-    `name`. Returns None for the general category, which needs no tag."""
-    if name == GENERAL:
-        return None
-    return name if name in derived_categories(bytes(16)) else _category_id(name).hex()
+    `name`."""
+    return name if name in {GENERAL, *derived_categories(bytes(16))} else _category_id(name).hex()
 
 
 def _category_id(name: str) -> bytes:
-    try:
-        return hex_id(16)(name)
-    except click.BadParameter as error:
-        raise InvalidArgument(f"invalid --category: {error.message}") from None
+    if not re.fullmatch(r"[0-9a-fA-F]{32}", name):
+        raise UsageError(
+            "category.malformed",
+            "invalid category: expected a name or 32 hex digits",
+            "use general, emergency-summary, restricted, or a category ID",
+        )
+    return bytes.fromhex(name)
 
 
 def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:

@@ -1,0 +1,103 @@
+"""The steps of reading another person's record, which is logged on the chain.
+
+The access is authorized, then committed, and only then is the record decrypted. The author's node
+grants the key to the reader's organization once the access is committed. Clinicians' wallets do not
+have their organization's key, so they read through its gateway.
+"""
+
+import asyncio
+import json
+import time
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from chain.errors import Kind
+from client import endpoints
+from client.api import Client
+from client.builder import AccessClaim, TransactionBuilder
+from client.errors import AccessDenied, ApiError, NotARecipient, gateway_error
+from client.models.patients import ListedRecord
+from client.reading import RecordReader, category_name
+from ledger.ids import organization_owner, owner_of
+from ledger.schema.fields import Purpose
+
+POLL_S: Final = 0.05
+POLL_S_MAX: Final = 0.5
+KEY_GRANT_S: Final = 30.0
+"""The default time to wait for a key grant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """A decrypted record. `content` has the exact bytes that its author stored."""
+
+    content: bytes = field(repr=False)
+
+    @property
+    def resource(self) -> Any:
+        """The content as parsed JSON. Raises `ValueError` if it is not JSON."""
+        return json.loads(self.content)
+
+
+async def read_by_gateway(
+    api: Client, record: bytes, version: int | None, purpose: Purpose, bytes_max: int
+) -> Content:
+    """Reads a record through the caller's gateway, which logs the access."""
+    try:
+        return Content(await api.content(record, version, purpose, bytes_max))
+    except ApiError as error:
+        if error.code.startswith("access.denied"):
+            raise AccessDenied(record, error.cause, error.code) from None
+        raise gateway_error(error) from None
+
+
+async def is_logged(api: Client, reader: bytes, listed: ListedRecord) -> bool:
+    """Returns whether reading a record (`listed`) must be logged: true if it has content and
+    belongs to a patient other than the `reader`.
+
+    Even the author's reads are logged, because the patient may have denied the author access.
+    """
+    if listed.entry.content is None or owner_of(listed.id) == reader:
+        return False
+    return owner_of(listed.id) not in map(organization_owner, await api.organizations())
+
+
+async def log_access(
+    api: Client, builder: TransactionBuilder, record: bytes, actor: bytes, purpose: Purpose
+) -> str:
+    """Commits the log entry for a read, and returns a description of it. Raises `AccessDenied`."""
+    found = await api.get(endpoints.RECORD_DECISION, record, actor=actor, purpose=purpose)
+    if not found.permit or found.basis is None:
+        against = [each.consent.hex() for each in found.considered if each.effect == "deny"]
+        named = f" Denied by consent {', '.join(against)}." if against else ""
+        raise AccessDenied(record, f"{found.explanation}{named}")
+    builder.log_access(
+        AccessClaim(owner_of(record), actor, purpose, found.basis, found.cited, records=(record,))
+    )
+    done = await api.commit(builder)
+    return f"The access was logged at height {done.height}. {found.explanation}"
+
+
+async def await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
+    """Waits until `reader` has been granted the category key for a record (`listed`)."""
+    content = listed.entry.content
+    assert content is not None, "a retracted version has no content to open"
+    name = category_name(listed.id, listed.entry, content)
+    deadline_s = time.monotonic() + wait_s
+    pause_s = POLL_S
+    while True:
+        try:
+            await reader.category_key(name)
+        except NotARecipient:
+            if time.monotonic() + pause_s > deadline_s:
+                raise ApiError(
+                    "key.not_granted",
+                    f"the record's author, {listed.entry.organization or 'the patient'}, did "
+                    f"not grant the key within {wait_s:g} s",
+                    "check that the author's node is running, then read again",
+                    status=Kind.OUTCOME_UNKNOWN.status,
+                ) from None
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S_MAX)
+        else:
+            return

@@ -1,0 +1,345 @@
+"""A client that acts with a wallet, with one call for each common task."""
+
+import hmac
+import os
+import re
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractContextManager, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from chain.errors import Kind
+from chain.genesis import Genesis
+from chain.lineage import Checkpoint
+from chain.receipt import Verified
+from client import endpoints
+from client.api import Client, Submitted, http_session
+from client.builder import Network, Provision, TransactionBuilder
+from client.bundle import read_entries
+from client.categories import GENERAL, category_tag, find_category
+from client.consents import add_grant
+from client.crypto.sealing import seeded
+from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
+from client.fhir_json import canonical, parse
+from client.fhir_writing import Destination, Written, WrittenRecord, put_bundle, written
+from client.genesis_file import load_genesis
+from client.labels import is_labeled
+from client.logged_reading import (
+    KEY_GRANT_S,
+    Content,
+    await_key,
+    is_logged,
+    log_access,
+    read_by_gateway,
+)
+from client.models.patients import ExplainedExemption
+from client.reading import RecordReader
+from client.repeats import Write, resume
+from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
+from client.verifier import NotVerified, verify_receipt
+from client.wallets.wallet import Wallet
+from client.writing import category_target
+from ledger.ids import RANDOM_BYTES, new_record_id
+from ledger.schema.consent import ConsentRevoke
+from ledger.schema.fields import Purpose
+
+_JSON: Final = msgspec.json.Encoder(decimal_format="number")
+
+
+@dataclass(frozen=True, slots=True)
+class Granted:
+    """A stored consent. For a denial, `exemptions` lists the access that remains possible.
+    `transaction` and `height` are None if only its idempotency key identified the consent."""
+
+    id: bytes
+    transaction: bytes | None
+    height: int | None
+    exemptions: tuple[ExplainedExemption, ...]
+
+
+class WalletClient(Client):
+    """A wallet's connection to one node, as returned by `connect`.
+
+    If a write raises `OutcomeUnknown` or is canceled, the next call with the same arguments in this
+    process completes that write. An `idempotency_key` extends this to other processes.
+    """
+
+    def __init__(self, transport: Transport, wallet: Wallet, network: Genesis | Network) -> None:
+        """Creates a client. It can verify receipts only if `network` is a `Genesis`."""
+        super().__init__(transport)
+        self.wallet = wallet
+        self._genesis = None
+        if isinstance(network, Genesis):
+            self._genesis, network = network, Network(network.chain_id, network.hash)
+        self.network = network
+        self.report: Callable[[str], None] = lambda _: None
+        """Receives sentences for the user, such as where a read was logged."""
+
+    def builder(self) -> TransactionBuilder:
+        """Returns an empty transaction from this wallet, to fill and pass to `commit`."""
+        return TransactionBuilder(self.network, self.wallet, os.urandom)
+
+    def reader(self) -> RecordReader:
+        """Returns a reader for this wallet's keys. Unlike `read_record`, it logs nothing."""
+        return RecordReader(self, self.wallet, self.network.chain_id)
+
+    async def commit(self, builder: TransactionBuilder) -> Submitted:
+        """Commits like `Client.commit`. Raises `NotVerified` unless the receipt proves success."""
+        done = await super().commit(builder)
+        assert builder.built is not None, "a committed builder is signed"
+        self._confirm(builder.built.id, done)
+        for each in builder.built.left_out:
+            self.report(
+                f"{each.hex()} cannot decrypt this: their key on the ledger is unusable. "
+                "Run the command again after they have replaced the key."
+            )
+        return done
+
+    async def verify(self, transaction: bytes | None) -> Verified:
+        """Fetches a transaction's receipt, and verifies it against the genesis file and checkpoint.
+
+        Raises `NotVerified` unless it proves that this transaction was committed and succeeded.
+        """
+        if transaction is None:
+            raise UsageError(
+                "receipt.no_transaction",
+                "the write's transaction is not known",
+                "look up the transaction with your organization's service wallet",
+            )
+        return self._verified(transaction, await self.receipt(transaction))
+
+    async def register_patient(
+        self, resource: Mapping[str, Any], *, idempotency_key: str | None = None
+    ) -> Written:
+        """Stores a FHIR Patient, whom the gateway registers unless it knows their patient number.
+        The result's `patient` is their pseudonym."""
+        patient = {"resourceType": "Patient", **resource}
+        if patient["resourceType"] != "Patient" or self.wallet.organization is None:
+            raise UsageError(
+                "patient.cannot_register",
+                "registering needs a Patient resource and the wallet of a clinician or a service",
+                "use write_record for other records",
+            )
+        return await self.write_record(patient, idempotency_key=idempotency_key)
+
+    async def write_record(
+        self,
+        resource: Mapping[str, Any] | bytes,
+        *,
+        patient: bytes | None = None,
+        category: str | None = None,
+        idempotency_key: str | None = None,
+        demo_wallet: bool = True,
+    ) -> Written:
+        """Stores a FHIR resource or Bundle in one transaction.
+
+        Staff and services write through their organization's gateway, which rejects a resource
+        that is not about `patient`, if given. A patient's client encrypts the resources itself.
+        `category` is a name or a hex ID, and a restricting security label overrides it.
+        `demo_wallet` says whether a test network creates a wallet for a new patient.
+        """
+        raw = resource if isinstance(resource, bytes) else _JSON.encode(dict(resource))
+        document, tag = parse(raw), None if category is None else category_tag(category)
+        with self._resume(idempotency_key, "record", canonical(document), patient, tag) as write:
+            if self.wallet.kind != "patient":
+                return await put_bundle(
+                    self, raw, Destination(patient, tag, demo_wallet), write.key
+                )
+            name = "restricted" if is_labeled(document, ()) else tag or GENERAL
+            return await self._write_own(raw, patient or self.wallet.principal, name, write)
+
+    async def read_record(
+        self,
+        record: bytes,
+        purpose: Purpose = "TREAT",
+        *,
+        version: int | None = None,
+        actor: bytes | None = None,
+        wait_s: float = KEY_GRANT_S,
+        bytes_max: int = DOWNLOAD_BYTES_MAX,
+    ) -> Content:
+        """Returns a version of a record, by default the current one.
+
+        Unless the wallet is the patient's, the read is logged first. `actor` is the clinician for
+        whom a service reads. Raises `AccessDenied`, `ApiError` (`key.not_granted`) if the author
+        grants no key within `wait_s` seconds, or `InvalidMessage` for a record above `bytes_max`.
+        """
+        own = self.wallet.principal
+        if self.wallet.kind == "clinician":
+            if actor not in {None, own}:
+                raise UsageError(
+                    "access.other_actor",
+                    "a clinician cannot read on behalf of someone else",
+                    "omit the actor, or use that person's wallet",
+                )
+            content = await read_by_gateway(self, record, version, purpose, bytes_max)
+            self.report(f"The access was logged by the gateway of {self.wallet.organization}.")
+            return content
+        reader = self.reader()
+        listed = await reader.listed(record, version)
+        if await is_logged(self, own, listed):
+            self.report(await log_access(self, self.builder(), record, actor or own, purpose))
+            await await_key(reader, listed, wait_s)
+        return Content((await reader.open_listed(listed, bytes_max)).content)
+
+    async def grant_consent(
+        self,
+        grantee: str | bytes,
+        provision: Provision | None = None,
+        *,
+        patient: bytes | None = None,
+        standing: bool = False,
+        idempotency_key: str | None = None,
+    ) -> Granted:
+        """Permits or denies reading to an organization (by name) or a clinician (by ID).
+
+        By default, the consent permits everything but research and restricted records until it is
+        revoked. A proxy must name the `patient`. A `standing` consent also shares the current keys.
+        """
+        owner, terms = patient or self.wallet.principal, provision or Provision()
+        name = grantee.hex() if isinstance(grantee, bytes) else grantee
+        is_id = re.fullmatch(r"[0-9a-f]{32}", name)
+        reader = bytes.fromhex(name) if is_id else await self.organization_id(name)
+        with self._resume(idempotency_key, "consent", owner, reader, terms, standing) as write:
+            builder = self.builder()
+            builder.seed = self._digest(write.key, owner, reader, standing)
+            consent = await add_grant(self, builder, owner, reader, terms, standing=standing)
+            try:
+                done = await self._commit_once(builder, write)
+            except ApiError as error:
+                if not (error.is_refusal and await self._exists(endpoints.CONSENT, consent)):
+                    raise
+                done = None
+            stored = await self.get(endpoints.CONSENT, consent)
+        if stored.entry.revoked_ms is not None:
+            raise ApiError(
+                "consent.since_revoked",
+                f"consent {consent.hex()} was stored, but has since been revoked",
+                "to grant a new consent, call again; if you pass an idempotency key, use a new one",
+                status=Kind.CONFLICT.status,
+            )
+        transaction, height = (None, None) if done is None else (done.id, done.height)
+        return Granted(consent, transaction, height, stored.exemptions)
+
+    async def revoke_consent(self, consent: bytes) -> Submitted:
+        """Revokes a consent, starting with the next block."""
+        with self._resume(None, "revocation", consent) as write:
+            builder = self.builder()
+            builder.add(ConsentRevoke(consent))
+            return await self._commit_once(builder, write)
+
+    async def _write_own(self, raw: bytes, patient: bytes, category: str, write: Write) -> Written:
+        """Stores records that the patient wrote, under the patient's own category key. Their IDs
+        derive from the idempotency key, so the ledger accepts them only once."""
+        resources = [each for _, each in read_entries(raw)]
+        contents = [canonical(each) for each in resources]
+        random = seeded(self._digest(write.key, category, contents))
+        ids = [new_record_id(patient, random(RANDOM_BYTES), self.wallet.author) for _ in resources]
+        chosen = await find_category(self, self.wallet, patient, category)
+        builder = self.builder()
+        key = (await category_target(self, self.reader(), patient, chosen)).write_key(builder)
+        records = []
+        for record, resource, content in zip(ids, resources, contents, strict=True):
+            builder.put(content, key, record)
+            records.append(WrittenRecord(record, patient, str(resource["resourceType"])))
+        try:
+            await self._commit_once(builder, write)
+        except ApiError as error:
+            if not (error.is_refusal and await self._exists(endpoints.RECORD, ids[0])):
+                raise
+        return await written(self, records)
+
+    async def _commit_once(self, builder: TransactionBuilder, write: Write) -> Submitted:
+        """Commits one attempt at `write`, of which the ledger accepts at most one, and returns the
+        attempt that succeeded. Each is a new transaction, because earlier ones may have expired."""
+        try:
+            return await self.commit(builder)
+        except CommitRejected as rejection:
+            failure: ApiError = rejection
+            for earlier in write.transactions:
+                try:
+                    found = await self._final_outcome(earlier, rejection)
+                except CommitRejected:
+                    continue  # That attempt has expired.
+                except OutcomeUnknown as error:
+                    failure = error
+                    continue
+                if found.result is not None and found.result.ok:
+                    self._confirm(earlier.id, found)
+                    return found
+            raise failure from None
+        finally:
+            if builder.built is not None and builder.copies_sent:
+                write.transactions.append(builder.built.signed)
+
+    async def _exists(self, endpoint: endpoints.Endpoint[Any], entry: bytes) -> bool:
+        try:
+            await self.get(endpoint, entry)
+        except ApiError as error:
+            if error.kind not in {Kind.MISSING, Kind.DENIED}:
+                raise
+            return False
+        return True
+
+    def _resume(self, key: str | None, *arguments: object) -> AbstractContextManager[Write]:
+        if key is not None and not re.fullmatch(r"[!-~]{1,255}", key):
+            raise UsageError(
+                "idempotency_key.malformed",
+                "an idempotency key must have 1 to 255 ASCII characters and no spaces",
+                "use a value such as a UUID",
+            )
+        return resume(self._digest(key, *arguments), key)
+
+    def _digest(self, *parts: object) -> bytes:
+        """Returns a keyed hash, so that an ID on the chain cannot confirm a guess about `parts`.
+        The key is the wallet's oldest one, which a key replacement keeps."""
+        secret = msgspec.msgpack.encode(self.wallet.encryption_keys[-1])
+        return hmac.digest(secret, msgspec.msgpack.encode((self.network, parts)), "sha256")
+
+    def _confirm(self, transaction: bytes, done: Submitted) -> None:
+        if self._genesis is not None:
+            self._verified(transaction, done.receipt or b"")
+
+    def _verified(self, transaction: bytes, receipt: bytes) -> Verified:
+        assert self._genesis is not None, "verifying a receipt requires the genesis file"
+        verified = verify_receipt(receipt, self._genesis, checkpoint=self.load_checkpoint())
+        if verified.transaction_id != transaction:
+            raise NotVerified(
+                "receipt.other_transaction",
+                "the node returned the receipt of another transaction",
+                "repeat the call through another node",
+            )
+        if not verified.result.ok:
+            raise NotVerified(
+                "receipt.rejected",
+                f"the receipt proves that the transaction was rejected ({verified.result.code})",
+                "do not rely on this transaction, because it has changed nothing",
+            )
+        return verified
+
+
+@asynccontextmanager
+async def connect(
+    url: str,
+    wallet: Wallet,
+    genesis: Genesis | Path | str,
+    *,
+    timeout_s: float = 30.0,
+    checkpoint: Checkpoint | None = None,
+    tls: ssl.SSLContext | None = None,
+) -> AsyncIterator[WalletClient]:
+    """Connects to the node at `url` with `wallet`, for the duration of an `async with` block.
+
+    `genesis` is the network's genesis file. Transactions are signed for that network, and receipts
+    are verified against it and `checkpoint`. Each request is retried for `timeout_s` seconds.
+    """
+    trusted = genesis if isinstance(genesis, Genesis) else load_genesis(Path(genesis))
+    identity, retry = (wallet.principal, wallet.signing_key), RetryPolicy(deadline_s=timeout_s)
+    async with http_session() as session:
+        client = WalletClient(Transport(url, session, identity, retry, tls=tls), wallet, trusted)
+        client.load_checkpoint = lambda: checkpoint
+        yield client
