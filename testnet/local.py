@@ -112,10 +112,15 @@ class LocalNetwork:
             return self._testnet.load_wallet(user)
         return user.wallet if isinstance(user, Patient) else user
 
+    def home(self, user: User) -> str:
+        """Returns the node of the user's organization, or the first node if it has none."""
+        member = user.hospital if isinstance(user, Patient) else self.wallet(user).organization
+        return member if member in self.names else self.names[0]
+
     def token(self, user: User, node: str | None = None) -> str:
         """Returns a new bearer token for `node`, by default the user's own. The token lasts for
         five minutes or until the node restarts, so call this method whenever you need one."""
-        name, wallet = node or self._home(user), self.wallet(user)
+        name, wallet = node or self.home(user), self.wallet(user)
         self._check_running(name)
 
         async def sign_in() -> str:
@@ -130,7 +135,7 @@ class LocalNetwork:
         """Returns a client for `node`, by default the user's own. Call the methods of `Client` on
         it without `await`, or use `async with`. `timeout_s` limits each request with its retries.
         """
-        at, wallet = self.node(node or self._home(user)), self.wallet(user)
+        at, wallet = self.node(node or self.home(user)), self.wallet(user)
         if self._clients is None:
             self._clients = self._cleanup.enter_context(closing(LoopThread()))
         opening = partial(
@@ -282,11 +287,6 @@ class LocalNetwork:
         started = network.start(self._testnet, names)
         self._cleanup.callback(network.kill_started, started)
         return started
-
-    def _home(self, user: User) -> str:
-        """Returns the node of the user's organization, or the first node if it has none."""
-        member = user.hospital if isinstance(user, Patient) else self.wallet(user).organization
-        return member if member in self.names else self.names[0]
 
     def _get(
         self, path: str, names: Sequence[str], timeout_s: float = TIMEOUT_S

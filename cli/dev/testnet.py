@@ -17,6 +17,7 @@ import click
 
 from cli.connection import testnet_directory
 from cli.dev.demo import demo
+from cli.dev.environment import env
 from cli.dev.sample_users import HOSPITAL, link_as
 from cli.dev.samples import load_samples
 from cli.output import (
@@ -65,7 +66,7 @@ def milliseconds(text: str) -> int:
     return int(match[1]) * (1_000 if match[2] == "s" else 1)
 
 
-testnet = click.Group("testnet", [demo])
+testnet = click.Group("testnet", [demo, env])
 
 
 @testnet.command()

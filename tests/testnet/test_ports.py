@@ -2,6 +2,7 @@
 
 import shutil
 import socket
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -12,7 +13,8 @@ from testnet import plan
 from testnet.creation import Settings, make_testnet
 from testnet.network import start, take_down
 from testnet.ports import HOST, free_ports, reserve
-from testnet.state import Testnet
+from testnet.state import Testnet, load_testnet
+from tests.network.harness import run
 
 
 @pytest.fixture
@@ -60,6 +62,17 @@ def test_only_a_listener_makes_a_port_busy(tmp_path: Path, defaults: list[int]) 
         assert create(tmp_path / "busy").port_conflict == f"port {defaults[2]} is in use"
         server.accept()[0].close()  # The side that closes first enters TIME_WAIT.
     assert create(tmp_path / "free").ports == defaults
+
+
+@pytest.mark.network
+@pytest.mark.slow
+def test_up_says_when_it_falls_back(tmp_path: Path, defaults: list[int]) -> None:
+    program = f"import cli.main, testnet.plan as p; p.FIRST_PORTS = {defaults}; cli.main.main()"
+    arguments = ["testnet", "up", "-n1", "--no-samples", "--detach", f"--dir={tmp_path}"]
+    with socket.create_server((HOST, defaults[0])):
+        result = run([sys.executable, "-c", program, *arguments])
+    assert take_down(load_testnet(tmp_path)) == ["hospital-a"]
+    assert f"(port {defaults[0]} is in use), so it uses others" in result.err
 
 
 def test_free_ports_are_neither_reserved_nor_in_use(
