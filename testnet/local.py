@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from chain.validators import quorum
@@ -23,6 +22,7 @@ from testnet import network, processes
 from testnet.blocking import BlockingClient, LoopThread, block
 from testnet.creation import Settings, make_testnet
 from testnet.state import Testnet, TestnetNode, load_testnet
+from testnet.temporary import owned, temporary_directory
 from testnet.users import Patient, enroll_staff, register_patient
 
 T = TypeVar("T")
@@ -40,6 +40,7 @@ class LocalNetwork:
 
     `path` is an empty directory in which to keep their files, instead of a temporary one.
     `settings` are node.toml settings for all nodes, such as `{"log.level": "debug"}`.
+    Without `with`, the object controls a network that is already running in `path`.
 
     Methods block until they have taken effect, also in asynchronous code, and raise `MedlockError`.
     """
@@ -61,9 +62,9 @@ class LocalNetwork:
     def __enter__(self) -> Self:
         try:
             if self._path is None:
-                folder = self._cleanup.enter_context(TemporaryDirectory(prefix="medlock-"))
-                self._path = Path(folder)
+                self._path = self._cleanup.enter_context(temporary_directory())
             testnet = make_testnet(self._path, self._settings)
+            self._cleanup.enter_context(owned(testnet))
             block(network.await_ready(testnet, self._start(self.names), lambda _: None))
             block(enroll_staff(testnet))
             self._await_links()

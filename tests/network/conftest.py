@@ -17,5 +17,4 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
 def faulty_network(network: Testnet) -> Iterator[Testnet]:
     """The shared network, for a test that injects faults. It is restored after the test."""
     yield network
-    network.testnet("heal")
-    network.up()
+    network.local.reset()

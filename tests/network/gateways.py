@@ -1,8 +1,8 @@
 """The gateways of two hospitals on real nodes, as staff and patients use them: FHIR requests with
 tokens, and transactions signed by wallets."""
 
+import asyncio
 import json
-import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -25,9 +25,7 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
 from client.models.patients import ListedAccess, ListedKeyGrant
 from client.reading import category_name, open_record
-from client.transport import make_assertion
-from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
-from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
+from client.wallets.wallet import Wallet, card
 from client.writing import organization_recipient
 from gateway.http.fhir.context import BASE
 from gateway.keys.vault import open_vault
@@ -37,9 +35,10 @@ from ledger.schema.consent import ConsentRevoke
 from ledger.schema.consortium import ProposalVote, Subject
 from ledger.schema.record import RecordEntry
 from node.operator.directory import Directory
-from node.operator.keys import RANDOM_PASSPHRASE, find_passphrase, load_service_wallet
+from node.operator.keys import find_passphrase, load_service_wallet
 from storage.attachments import AttachmentStore
 from storage.integrity import open_store
+from testnet.state import load_testnet
 from tests.gateway.http.harness import Reply
 from tests.network.harness import Testnet, in_half_an_hour_ms
 from tests.support.randomness import random_bytes
@@ -65,17 +64,12 @@ class Gateways:
 
     async def enroll_staff(self) -> None:
         for name, kind, organization in STAFF:
-            wallet = new_wallet(kind, organization, random_bytes)  # type: ignore[arg-type]
+            wallet = load_testnet(self.network.path).new_wallet(name, kind, organization)  # type: ignore[arg-type]
             administrator = f"{organization}-administrator"
             builder = self.builder(self.network.wallet(administrator))
             builder.enroll(card(wallet))
             await self.commit(organization, builder, administrator)
             self.staff[name] = wallet
-            path = self.network.path / "wallets"
-            passphrase = (path / "passphrase").read_bytes().strip()
-            save_wallet(
-                path / f"{name}.wallet", wallet, passphrase, random_bytes, RANDOM_PASSPHRASE
-            )
 
     # FHIR.
 
@@ -93,7 +87,7 @@ class Gateways:
             headers["Content-Type"] = "application/fhir+json"
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
             for _ in range(2):
-                headers["Authorization"] = f"Bearer {await self._token(session, node, who or node)}"
+                headers["Authorization"] = f"Bearer {await self.token(node, who or node)}"
                 raw = request.get("data")  # aiohttp warns about large bodies that are not streams.
                 body = {"data": BytesIO(raw)} if isinstance(raw, bytes) else {}
                 async with session.request(
@@ -127,34 +121,19 @@ class Gateways:
         entries = reply.document["entry"]
         return [each["response"]["location"].partition("/_history")[0] for each in entries]
 
-    async def _token(self, session: aiohttp.ClientSession, node: str, who: str) -> str:
+    async def token(self, node: str, who: str) -> str:
         if (node, who) not in self._tokens:
             wallet = self.staff.get(who) or self.network.wallet(who)
-            async with session.get(self.network.base(node) + DISCOVERY_PATH) as response:
-                audience = (await response.json())["token_endpoint"]
-            assertion = make_assertion(
-                wallet.principal,
-                wallet.signing_key,
-                audience,
-                time.time(),
-                random_bytes(16).hex(),
+            self._tokens[node, who] = await asyncio.to_thread(
+                self.network.local.token, wallet, node
             )
-            form = {
-                "grant_type": "client_credentials",
-                "client_assertion_type": ASSERTION_TYPE,
-                "client_assertion": assertion,
-            }
-            async with session.post(audience, data=form) as response:
-                document = await response.json()
-                assert response.status == 200, document
-            self._tokens[node, who] = document["access_token"]
         return self._tokens[node, who]
 
     async def alerts(self, node: str, who: str, after: int) -> AsyncIterator[dict[str, Any]]:
         """Yields the alerts for `who` from the blocks above height `after`, forever."""
         url = f"{self.network.base(node)}/v1/events?after={after}"
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
-            headers = {"Authorization": f"Bearer {await self._token(session, node, who)}"}
+            headers = {"Authorization": f"Bearer {await self.token(node, who)}"}
             async with session.get(url, headers=headers) as response:
                 assert response.status == 200
                 kind = b""

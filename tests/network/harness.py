@@ -7,12 +7,13 @@ import re
 import signal
 import subprocess
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import aiohttp
 
@@ -20,9 +21,11 @@ from client.api import Client, connect
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.genesis_file import load_genesis
 from client.transport import Request, RetryPolicy
-from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
+from client.wallets.wallet import card, new_wallet
 from node.operator.directory import Directory
+from testnet import processes
 from testnet.creation import Settings, make_testnet
+from testnet.local import LocalNetwork
 from testnet.state import load_testnet, save_testnet
 from tests.network.tls import secure, trust
 from tests.support import zygote
@@ -74,15 +77,28 @@ def medlock(
     return output
 
 
+class ForkedNetwork(LocalNetwork):
+    """A `LocalNetwork` whose nodes are forks of the zygote, which start much faster."""
+
+    def _start(self, names: Sequence[str]) -> Any:
+        with patch.object(processes, "subprocess", zygote.forking(zygote.program().parent)):
+            return super()._start(names)
+
+
 class Testnet:
-    """A test network in `path`. `names` lists its nodes and must be a prefix of `NODES`."""
+    """A test network in `path`. `names` lists its nodes and must be a prefix of `NODES`.
+
+    The command line starts it with an empty ledger. `local` provides faults, wallets and tokens.
+    """
 
     __test__ = False
 
     def __init__(self, path: Path, names: tuple[str, ...] = NODES) -> None:
         self.path = path
         self.names = names
-        self._wallets: dict[str, Wallet] = {}
+        self.local = ForkedNetwork(path=path)
+        self.wallet = cache(self.local.wallet)
+        """Loads each demo wallet once, so later changes to its file are not seen."""
 
     def make(self) -> None:
         """Creates the node directories without starting the nodes."""
@@ -105,6 +121,7 @@ class Testnet:
 
     def down(self) -> None:
         medlock("testnet", "down", "--dir", self.path)
+        self.local.close()
 
     def testnet(self, command: str, *arguments: str, exit_code: int = 0) -> CommandResult:
         return medlock("testnet", command, *arguments, "--dir", self.path, exit_code=exit_code)
@@ -115,19 +132,16 @@ class Testnet:
 
     def kill_and_wait(self, *names: str) -> None:
         """Sends SIGKILL to all the nodes together, and waits until their files are closed."""
-        pids = self._signal(signal.SIGKILL, names)
+        pids = list(map(self.pid, names))
+        self.local.kill(*names)
         until(lambda: not any(map(has_files, pids)), "the killed nodes to close their files")
 
     def pause(self, *names: str) -> None:
         """Sends SIGSTOP to the nodes and waits until all have stopped."""
-        pids = self._signal(signal.SIGSTOP, names)
-        until(lambda: all(map(is_stopped, pids)), "the nodes to stop")
-
-    def _signal(self, number: signal.Signals, names: tuple[str, ...]) -> list[int]:
         pids = list(map(self.pid, names))
         for pid in pids:
-            os.kill(pid, number)
-        return pids
+            os.kill(pid, signal.SIGSTOP)
+        until(lambda: all(map(is_stopped, pids)), "the nodes to stop")
 
     def pid(self, name: str) -> int:
         process = Directory(self.path / name).running()
@@ -135,9 +149,8 @@ class Testnet:
         return process.pid
 
     async def isolate(self, name: str) -> None:
-        """Cuts a node off and waits until it notices. `testnet("heal")` reconnects it."""
-        others = ",".join(each for each in NODES if each != name)
-        self.testnet("partition", f"{name}/{others}")
+        """Cuts a node off and waits until it notices. `local.heal()` reconnects it."""
+        self.local.partition(name)
         await self.wait_for_readiness(name, 503)
 
     async def wait_for_readiness(self, name: str, status: int = 200) -> None:
@@ -156,16 +169,7 @@ class Testnet:
         return {each["name"]: each for each in document["nodes"]}
 
     def base(self, name: str) -> str:
-        state = json.loads((self.path / "testnet.json").read_bytes())
-        return str(next(each["api"] for each in state["nodes"] if each["name"] == name))
-
-    def wallet(self, name: str) -> Wallet:
-        """Returns a demo wallet. It is loaded once, so later changes to the file are not seen."""
-        if name not in self._wallets:
-            passphrase = (self.path / "wallets" / "passphrase").read_bytes().strip()
-            path = self.path / "wallets" / f"{name}.wallet"
-            self._wallets[name] = load_wallet(path, passphrase)
-        return self._wallets[name]
+        return self.local.node(name).api_url
 
     @cached_property
     def network(self) -> Network:

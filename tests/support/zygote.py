@@ -201,11 +201,7 @@ def serve(address: Path, prefix: str) -> None:
             with suppress(ImportError):  # An optional dependency may be missing.
                 importlib.import_module(module.name)
     _warm_up(prefix)
-    forking = vars(subprocess) | {"Popen": partial(_start_node, address.parent)}
-    vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
-    # Tests take networks down and up again, and another test could take the default ports between.
-    creation = vars(sys.modules[f"{prefix}testnet.creation"])
-    creation["default_ports"] = lambda _: creation["free_ports"](3)
+    vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = forking(address.parent)
     gc.freeze()
     gc.enable()
     if sys.platform == "linux":
@@ -249,6 +245,11 @@ def _warm_up(prefix: str) -> None:
         if type(each) is route:
             for pattern in (each.pattern, *each.aliases):
                 router.add_resource(pattern)
+
+
+def forking(servers: Path) -> SimpleNamespace:
+    """Returns a stand-in for the `subprocess` module that starts nodes as forks of `servers`."""
+    return SimpleNamespace(**vars(subprocess) | {"Popen": partial(_start_node, servers)})
 
 
 def _start_node(servers: Path, command: list[str], **options: Any) -> Any:

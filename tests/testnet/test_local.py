@@ -13,6 +13,7 @@ import pytest
 
 from medlock import LocalNetwork, MedlockError, endpoints
 from node.operator.directory import Directory
+from tests.network.harness import ForkedNetwork
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
 A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
@@ -20,7 +21,7 @@ A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[LocalNetwork]:
-    with LocalNetwork() as network:
+    with ForkedNetwork() as network:
         yield network
     assert not network.path.exists()
 
@@ -116,7 +117,7 @@ def test_impossible_requests_fail_with_the_cause_and_the_fix(network: LocalNetwo
 
 async def test_a_failed_block_gets_the_report_and_stops_the_nodes(tmp_path: Path) -> None:
     with pytest.raises(LookupError, match="hospital-a is at height"):
-        async with LocalNetwork(1, path=tmp_path):
+        async with ForkedNetwork(1, path=tmp_path):
             raise LookupError
     assert Directory(tmp_path / A).running() is None
 
@@ -125,7 +126,7 @@ def test_a_node_that_cannot_start_shows_why(tmp_path: Path) -> None:
     settings = {"api.tls_certificate": "missing.pem", "api.tls_key": "missing.key"}
     with (
         pytest.raises(MedlockError, match=r"(?s)hospital-a exited.*missing\."),
-        LocalNetwork(1, path=tmp_path, settings=settings),
+        ForkedNetwork(1, path=tmp_path, settings=settings),
     ):
         pass
 

@@ -179,7 +179,7 @@ def test_does_a_newcomers_tasks_and_takes_the_readme_pictures(
         follow("See whether every node is up")
         take("network", 900, "Yes, but Wholesaler cannot be reached.", "Links down: 3")
     finally:
-        consortium.testnet("heal")
+        consortium.local.heal()
         wait(consortium.wait_for_readiness("wholesaler"))
 
     named = re.findall(r"docs/pictures/([\w.-]+)", (ROOT / "README.md").read_text("utf-8"))

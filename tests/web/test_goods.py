@@ -191,7 +191,7 @@ def test_isolated_or_unreachable_node_never_approves_a_pack(
         expect(page.locator(".answer")).to_contain_text("may not know of a recent recall")
         check(page)
     finally:
-        consortium.testnet("heal")
+        consortium.local.heal()
     devices.proxy().is_down = True
     enter(page, PACKS["good"].barcode)
     expect(page.locator(".answer")).to_have_text("This pack could not be checked.")

@@ -68,7 +68,7 @@ def now(devices: Devices, consortium: Consortium) -> Iterator[Page]:
     page = devices.open(ADMINISTRATOR, "network/now")
     expect(page.locator(".answer")).to_have_text(WORKS)
     yield page
-    consortium.testnet("heal")
+    consortium.local.heal()
 
 
 def test_blocks_are_listed_newest_first_back_to_genesis(now: Page, consortium: Consortium) -> None:
@@ -205,7 +205,7 @@ def test_the_page_polls_often_enough_to_show_a_partition_promptly(
 
 
 def test_partition_shows_the_same_reasons_as_why_stalled(now: Page, consortium: Consortium) -> None:
-    consortium.testnet("partition", "/".join(map(",".join, HALVES)))
+    consortium.local.partition(*HALVES)
     expect(now.locator(".answer")).to_have_text(STOPPED)
     shows_links(now, up=1, down=4, unknown=1)
     expect(marked(now, "bad")).to_have_text(["Manufacturer", "Wholesaler"])
@@ -226,7 +226,7 @@ def test_partition_shows_the_same_reasons_as_why_stalled(now: Page, consortium: 
     now.get_by_role("button", name="Deutsch").click()
     expect(explanation.last).to_contain_text("mit dem Testschalter getrennt")
     check(now)
-    consortium.testnet("heal")
+    consortium.local.heal()
     expect(now.locator(".answer")).to_have_text("Ja, das Netz funktioniert.")
     expect(marked(now, "good")).to_have_count(4)
 

@@ -81,7 +81,7 @@ async def test_a_clock_jump_is_logged_and_stops_no_other_node(
 ) -> None:
     toml = faulty_network.path / SKEWED / "node.toml"
     original = toml.read_text()
-    faulty_network.testnet("kill", SKEWED)
+    faulty_network.local.kill(SKEWED)
     offset = f"clock_offset_ms = {hours * HOUR_MS}\n"
     toml.write_text(original.replace("development = true\n", f"development = true\n{offset}"))
     directory = Directory(faulty_network.path / SKEWED)
@@ -97,7 +97,7 @@ async def test_a_clock_jump_is_logged_and_stops_no_other_node(
     finally:
         toml.write_text(original)
         process.kill()
-    faulty_network.testnet("restart", SKEWED)
+    faulty_network.local.restart(SKEWED)
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
 
 
@@ -108,7 +108,7 @@ async def test_a_node_with_an_expired_api_certificate_keeps_voting(
     expired = certificate_for(tmp_path, "127.0.0.1", days=(-10, -1))
     toml = faulty_network.path / SKEWED / "node.toml"
     original = toml.read_text()
-    faulty_network.testnet("kill", SKEWED)
+    faulty_network.local.kill(SKEWED)
     expired.key.chmod(0o600)
     files = f'[api]\ntls_certificate = "{expired.certificate}"\ntls_key = "{expired.key}"\n'
     toml.write_text(original.replace("[api]\n", files))
@@ -127,7 +127,7 @@ async def test_a_node_with_an_expired_api_certificate_keeps_voting(
 
         await async_until(rejected)
         until(lambda: "the API certificate has expired" in log(directory))
-        faulty_network.testnet("kill", "hospital-b")
+        faulty_network.local.kill("hospital-b")
         await faulty_network.commit("hospital-a")
     finally:
         toml.write_text(original)

@@ -26,7 +26,7 @@ async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None
     after = await faulty_network.get(survivors[0])
     assert after["primary"] != primary
 
-    faulty_network.testnet("restart", primary)
+    faulty_network.local.restart(primary)
     await faulty_network.wait_for_agreement(int(after["height"]))
     assert await faulty_network.is_committed_on_all(acknowledged)
 
@@ -35,7 +35,7 @@ async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     faulty_network: Testnet,
 ) -> None:
     before = await faulty_network.wait_for_agreement(idle=True)
-    faulty_network.testnet("partition", "hospital-a,hospital-b/manufacturer,wholesaler")
+    faulty_network.local.partition(["hospital-a", "hospital-b"])
     waiting = [faulty_network.new_transaction(), faulty_network.new_transaction()]
     for node, signed in zip(("hospital-a", "wholesaler"), waiting, strict=True):
         async with faulty_network.api(node, "hospital-a-administrator") as api:
@@ -54,7 +54,7 @@ async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     async def committed() -> bool:
         return await faulty_network.is_committed_on_all([signed.id for signed in waiting])
 
-    faulty_network.testnet("heal")
+    faulty_network.local.heal()
     await async_until(committed)
     await faulty_network.wait_for_agreement(before["height"] + 1)
 
@@ -63,12 +63,12 @@ async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
     faulty_network: Testnet,
 ) -> None:
     before = set((faulty_network.path / "wallets").glob("patient-*"))
-    faulty_network.testnet("partition", "hospital-a,hospital-b/manufacturer,wholesaler")
+    faulty_network.local.partition(["hospital-a", "hospital-b"])
     put = ("put", PATIENT, "--as", "hospital-a", "--json")
     output = faulty_network.run("record", *put, "--timeout", 2, exit_code=6)
     error = json.loads(output.err.splitlines()[-1])["error"]
     assert error["number"] == "E040"
-    faulty_network.testnet("heal")
+    faulty_network.local.heal()
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     done = faulty_network.run("record", *put).document
     (wallet,) = set((faulty_network.path / "wallets").glob("patient-*")) - before
@@ -82,11 +82,11 @@ async def test_three_nodes_continue_without_the_fourth_which_catches_up_later(
     faulty_network: Testnet,
 ) -> None:
     before = await faulty_network.wait_for_agreement(idle=True)
-    faulty_network.testnet("partition", "wholesaler/hospital-a,hospital-b,manufacturer")
+    faulty_network.local.partition("wholesaler")
     heights = [await faulty_network.commit("hospital-b") for _ in range(5)]
     assert heights[-1] > before["height"]
     assert (await faulty_network.get("wholesaler"))["height"] == before["height"]
-    faulty_network.testnet("heal")
+    faulty_network.local.heal()
     await faulty_network.wait_for_agreement(heights[-1])
 
 

@@ -40,7 +40,7 @@ def largest(data: Path) -> Path:
 async def stopped(faulty_network: Testnet, tmp_path: Path) -> Path:
     """A copy of the directory of a node that was killed after committing."""
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
-    faulty_network.testnet("kill", DAMAGED)
+    faulty_network.local.kill(DAMAGED)
     return Path(shutil.copytree(faulty_network.path / DAMAGED, tmp_path / DAMAGED))
 
 
@@ -67,30 +67,30 @@ async def test_wiped_attachments_and_a_wiped_store_are_resynced(
 ) -> None:
     height = await faulty_network.commit("hospital-a")
     directory = faulty_network.path / DAMAGED
-    faulty_network.testnet("kill", DAMAGED)
+    faulty_network.local.kill(DAMAGED)
     shutil.rmtree(directory / "attachments")
-    faulty_network.testnet("restart", DAMAGED)
+    faulty_network.local.restart(DAMAGED)
     await faulty_network.wait_for_agreement(height)
-    faulty_network.testnet("kill", DAMAGED)
+    faulty_network.local.kill(DAMAGED)
     shutil.rmtree(directory / "data")
-    faulty_network.testnet("restart", DAMAGED)
+    faulty_network.local.restart(DAMAGED)
     await faulty_network.wait_for_agreement(height)
     assert (await faulty_network.get(DAMAGED))["phase"] != "abstaining", "the vote record was kept"
-    faulty_network.testnet("kill", "manufacturer")
+    faulty_network.local.kill("manufacturer")
     await faulty_network.commit("hospital-a")
 
 
 async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: Testnet) -> None:
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
-    faulty_network.testnet("kill", DAMAGED)
+    faulty_network.local.kill(DAMAGED)
     for slot in (faulty_network.path / DAMAGED / "votes").glob("slot-*"):
         raw = bytearray(slot.read_bytes())
         raw[-1] ^= 0x01
         slot.write_bytes(raw)
     output = medlock("inspect", "--dir", faulty_network.path / DAMAGED, exit_code=7).out.decode()
     assert "votes: the vote record is corrupt" in output
-    faulty_network.testnet("kill", "manufacturer")
-    faulty_network.testnet("restart", DAMAGED)
+    faulty_network.local.kill("manufacturer")
+    faulty_network.local.restart(DAMAGED)
     before = await faulty_network.get(DAMAGED)
     assert before["phase"] == "abstaining"
     assert "vote record is corrupt" in faulty_network.testnet("logs", DAMAGED).out.decode()
@@ -109,7 +109,7 @@ async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: T
     assert "vote record is incomplete, so it abstains until voting is safe" in output
     assert (await faulty_network.get("hospital-b"))["height"] == before["height"]
 
-    faulty_network.testnet("restart", "manufacturer")
+    faulty_network.local.restart("manufacturer")
 
     async def committed() -> bool:
         return await faulty_network.is_committed_on_all([signed.id])

@@ -52,7 +52,7 @@ async def test_a_node_with_64_descriptors_keeps_voting_under_a_connection_flood(
     limited = ("--launcher", "prlimit --nofile=64:64")
     with running(tmp_path / "testnet", *limited) as network, crowd(network, CROWDED):
         others = [name for name in NODES if name != CROWDED]
-        network.testnet("kill", others[0])
+        network.local.kill(others[0])
         async with load(network, (CROWDED, others[1])) as acknowledged:
             await async_until(lambda: len(acknowledged) >= 40)
         network.testnet("restart", others[0])
@@ -131,7 +131,7 @@ async def fill(network: Testnet, full: Path, filled_by: str) -> None:
     ballast.unlink()
     network.testnet("restart", FULL)
     await network.wait_for_agreement(height)
-    network.testnet("kill", FULL)
+    network.local.kill(FULL)
     medlock("inspect", "--dir", network.path / FULL)
 
 

@@ -162,7 +162,7 @@ async def replace_a_lost_disk(drill: Drill) -> None:
     await drill.register("after the backup")
     await drill.erase("erased first")
     await drill.defer_read()
-    drill.network.testnet("heal")
+    drill.network.local.heal()
     await drill.await_deferred(1)
     drill.lose(A)
     for name in ("api.pem", "api.key"):
@@ -183,11 +183,11 @@ async def restore_a_snapshot(drill: Drill) -> None:
     drill.network.kill_and_wait(A)
     for each in (drill.directory.path / "gateway").glob("local.*"):
         each.unlink()
-    drill.network.testnet("heal")
+    drill.network.local.heal()
     restart(drill.directory)
     await drill.network.wait_for_agreement()
     await drill.defer_read()
-    drill.network.testnet("heal")
+    drill.network.local.heal()
     await drill.await_deferred(2)
     await drill.erase("erased second")
     drill.lose(A)

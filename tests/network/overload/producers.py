@@ -72,8 +72,7 @@ class Callers:
         assert reply.status == status, reply.body
 
     async def token(self, who: str) -> str:
-        async with aiohttp.ClientSession() as session:
-            return f"Bearer {await self.gateways._token(session, AT, who)}"
+        return f"Bearer {await self.gateways.token(AT, who)}"
 
 
 class Connection:

@@ -178,7 +178,7 @@ async def test_a_caller_that_fills_its_share_of_a_table_does_not_delay_others(
             filling.cancel()
             await asyncio.gather(filling, return_exceptions=True)
             if not producer.needs_quorum:
-                network.testnet("heal")
+                network.local.heal()
                 # The next test must not compete with the transactions that have piled up.
                 await network.wait_for_readiness(AT)
                 await network.wait_for_agreement(idle=True)

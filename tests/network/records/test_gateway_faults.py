@@ -256,7 +256,7 @@ async def test_own_records_are_readable_without_a_quorum_and_logged_later(
         gateways.network.run("emergency", "open", *options, "--as", "doctor-a", exit_code=6)
         assert (await gateways.network.get(A))["gateway"]["deferred"]["problem"] is None
     finally:
-        gateways.network.testnet("heal")
+        gateways.network.local.heal()
 
     async with gateways.network.api(B) as api:
 
@@ -290,7 +290,7 @@ async def test_a_cut_off_node_signs_in_wallets_and_holds_back_their_changes(
         ):
             network.run(*command, "--timeout", 2, exit_code=6)
     finally:
-        network.testnet("heal")
+        network.local.heal()
     await network.wait_for_agreement(idle=True)
     assert (await gateways.get(B, case.path, "doctor-b")).status == 200
     assert A.encode() in network.run("emergency", "list", *as_patient).out
@@ -312,7 +312,7 @@ async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
         size = (len(raw) - 48) // 3
         path.write_bytes(raw[: 48 + size] + raw[48 + 2 * size :])
     finally:
-        gateways.network.testnet("heal")
+        gateways.network.local.heal()
 
     async def problem() -> str:
         return str((await gateways.network.get(A))["gateway"]["local_log"] or "")

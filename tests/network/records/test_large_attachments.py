@@ -77,13 +77,13 @@ async def test_a_member_that_was_down_fetches_the_attachment_later(
     faulty_network: Testnet,
 ) -> None:
     built = await imaging(faulty_network)
-    faulty_network.testnet("kill", "wholesaler")
+    faulty_network.local.kill("wholesaler")
     async with faulty_network.api(AT) as api:
         done = await api.submit(built.raw, built.attachments)
     assert done.result is not None
     assert done.result.ok
     assert done.height is not None
-    faulty_network.testnet("restart", "wholesaler")
+    faulty_network.local.restart("wholesaler")
     await faulty_network.wait_for_agreement(done.height)
 
     async def fetched() -> bool:

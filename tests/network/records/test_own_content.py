@@ -121,7 +121,7 @@ async def test_observer_that_is_cut_off_answers_503(gateways: Gateways) -> None:
     async with network.api(B) as api:
         content = (await api.get(endpoints.RECORD, record)).entry.content
     assert content is not None
-    network.testnet("partition", f"{B}/{','.join(each for each in NAMES if each != B)}")
+    network.local.partition(B)
     paths = (
         f"/v1/attachments/{content.ciphertext.hex()}",
         f"/v1/patients/{liz.hex()}/records?content=inline",
@@ -130,7 +130,7 @@ async def test_observer_that_is_cut_off_answers_503(gateways: Gateways) -> None:
     )
     replies = await asyncio.gather(*(gateways.get(B, network.base(B) + each) for each in paths))
     assert [each.status for each in replies] == [503] * len(paths)
-    network.testnet("heal")
+    network.local.heal()
 
 
 async def test_observer_becomes_a_validator_only_after_it_has_filled_up(gateways: Gateways) -> None:
