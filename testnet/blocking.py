@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from functools import cached_property
 from typing import Any, TypeVar
 
-from client.api import Client
+from client.wallet_client import WalletClient
 
 T = TypeVar("T")
 
@@ -45,14 +45,14 @@ def block(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 class BlockingClient:
-    """A `Client` whose methods block, and return lists instead of asynchronous iterators.
+    """A `WalletClient` whose methods block, and return lists instead of asynchronous iterators.
 
-    `async with` gives the asynchronous `Client` instead. `check` runs before each use.
+    `async with` gives the asynchronous `WalletClient` instead. `check` runs before each use.
     """
 
     def __init__(
         self,
-        connect: Callable[[], AbstractAsyncContextManager[Client]],
+        connect: Callable[[], AbstractAsyncContextManager[WalletClient]],
         thread: LoopThread,
         check: Callable[[], None],
     ) -> None:
@@ -61,7 +61,7 @@ class BlockingClient:
         self._check = check
         self._entered = AsyncExitStack()
 
-    async def __aenter__(self) -> Client:
+    async def __aenter__(self) -> WalletClient:
         self._check()
         return await self._entered.enter_async_context(self._connect())
 
@@ -69,7 +69,7 @@ class BlockingClient:
         await self._entered.aclose()
 
     @cached_property
-    def _client(self) -> Client:
+    def _client(self) -> WalletClient:
         self._check()
         return self._thread.run(self._thread.stack.enter_async_context(self._connect()))
 

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from chain.validators import quorum
-from client.api import Client, connect
+from client.api import Client
 from client.errors import ApiError
-from client.transport import RetryPolicy
+from client.wallet_client import connect
 from client.wallets.wallet import Wallet
 from node.operator.errors import InvalidArgument, NetworkNotReady, NodeNotRunning, NoTestnet
 from testnet import network, processes
@@ -99,6 +99,11 @@ class LocalNetwork:
         return self._path
 
     @property
+    def genesis(self) -> Path:
+        """The network's genesis file, which `medlock.connect` needs."""
+        return self._testnet.genesis
+
+    @property
     def names(self) -> tuple[str, ...]:
         """The names of the nodes, which are also the IDs of their members."""
         return tuple(node.name for node in self._testnet.nodes)
@@ -133,18 +138,12 @@ class LocalNetwork:
     def client(
         self, user: User, node: str | None = None, *, timeout_s: float = TIMEOUT_S
     ) -> BlockingClient:
-        """Returns a client for `node`, by default the user's own. Call the methods of `Client` on
-        it without `await`, or use `async with`. `timeout_s` limits each request with its retries.
-        """
+        """Returns a client for `node`, by default the user's own. Call its methods without
+        `await`, or use it in `async with`. `timeout_s` limits each request with its retries."""
         at, wallet = self.node(node or self.home(user)), self.wallet(user)
         if self._clients is None:
             self._clients = self._cleanup.enter_context(closing(LoopThread()))
-        opening = partial(
-            connect,
-            at.api,
-            (wallet.principal, wallet.signing_key),
-            RetryPolicy(deadline_s=timeout_s),
-        )
+        opening = partial(connect, at.api, wallet, self.genesis, timeout_s=timeout_s)
         return BlockingClient(opening, self._clients, partial(self._check_running, at.name))
 
     def new_patient(self, hospital: str = "hospital-a", **elements: Any) -> Patient:

@@ -202,6 +202,9 @@ def serve(address: Path, prefix: str) -> None:
                 importlib.import_module(module.name)
     _warm_up(prefix)
     vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = forking(address.parent)
+    # Tests take networks down and up again, and another test could take the default ports between.
+    creation = vars(sys.modules[f"{prefix}testnet.creation"])
+    creation["default_ports"] = lambda _: creation["free_ports"](3)
     gc.freeze()
     gc.enable()
     if sys.platform == "linux":

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from medlock import LocalNetwork, MedlockError, endpoints
+from medlock import LocalNetwork, MedlockError, OutcomeUnknown, endpoints
 from node.operator.directory import Directory
 from tests.network.harness import ForkedNetwork
 
@@ -57,6 +57,27 @@ async def test_every_role_can_use_its_addresses(network: LocalNetwork) -> None:
         assert await network.async_wait_until(client.time_ms)
         with pytest.raises(MedlockError, match="async_wait_until"):
             network.wait_until(client.time_ms)
+
+
+def test_custodians_serve_a_record_while_its_hospital_is_down(network: LocalNetwork) -> None:
+    patient = network.new_patient()
+    resource = {"resourceType": "Condition", "subject": {"reference": patient.reference}}
+    written = network.client(f"{A}-clinician").write_record(resource)
+    network.client(patient).grant_consent(B)
+    network.wait_for_agreement()
+    network.kill(A)
+    assert network.client(f"{B}-clinician").read_record(written.id).resource["subject"]
+
+
+def test_pending_transactions_need_a_quorum(network: LocalNetwork) -> None:
+    patient = network.new_patient()
+    network.partition([A, B])
+    with pytest.raises(OutcomeUnknown):
+        network.client(patient, timeout_s=2).grant_consent(B)
+    with pytest.raises(MedlockError, match="no quorum"):
+        network.wait_for_agreement(A, B)
+    network.reset()
+    assert len(network.client(patient, W).items(endpoints.CONSENTS, patient.id)) == 1
 
 
 def test_runs_commands(network: LocalNetwork) -> None:
