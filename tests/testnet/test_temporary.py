@@ -19,15 +19,10 @@ from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.network
 HANGING_TEST = """
-from testnet.creation import Settings, make_testnet
-from testnet.network import start
-from testnet.temporary import owned, temporary_directory
-
-def test_hangs():
-    with temporary_directory() as path, owned(network := make_testnet(path, Settings(3))):
-        start(network, ["hospital-a"])
-        print(path, flush=True)
-        input()
+def test_hangs(medlock_network):
+    medlock_network.kill("wholesaler")
+    print(medlock_network.path, flush=True)
+    input()
 """
 
 
@@ -35,7 +30,7 @@ def test_hangs():
 def test_killed_pytest_leaves_no_nodes_and_no_files(tmp_path: Path) -> None:
     (tmp_path / "test_hanging.py").write_text(HANGING_TEST)
     with subprocess.Popen(
-        [sys.executable, "-m", "pytest", "-qs"],
+        [sys.executable, "-m", "pytest", "-qs", "-p", "testnet.pytest_plugin"],
         cwd=tmp_path,
         env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         stdin=subprocess.PIPE,
@@ -49,7 +44,7 @@ def test_killed_pytest_leaves_no_nodes_and_no_files(tmp_path: Path) -> None:
         medlock("testnet", "pause", "hospital-b", "--dir", path)
         starting = start(load_testnet(path), ["wholesaler"])["wholesaler"]
         pids = [node.pid for node in load_testnet(path).nodes if node.pid]
-        assert list(map(has_files, pids)) == [True] * 3
+        assert list(map(has_files, pids)) == [True] * 4
         os.killpg(run.pid, signal.SIGKILL)
     assert starting.wait(TIMEOUT_S) == -signal.SIGKILL
     until(lambda: not any(map(has_files, pids)), "the nodes to exit")

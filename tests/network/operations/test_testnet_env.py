@@ -34,7 +34,7 @@ def test_parallel_runs_enroll_each_role_once(pair: Testnet) -> None:
     assert first["nodes"] == second["nodes"]
     assert all(user["token"] for user in first["users"].values())
     listed = pair.run("principal", "list", "--as", "pharmacy-administrator", "--json").document
-    kinds = sorted(each["kind"] for each in listed["principals"])
+    kinds = sorted(each["kind"] for each in listed["staff"])
     assert kinds == ["administrator", "auditor", "clinician", "device", "service"]
 
 
