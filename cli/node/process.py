@@ -1,6 +1,7 @@
 """`medlock run`, `medlock stop` and `medlock node reload`: control a node's process."""
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -55,10 +56,14 @@ def run(path: Path, **flags: str | None) -> None:
     with directory.lock(base_url(config)):
         logs.configure(config, directory.log_path)
         forbid_core_dumps()
-        # These import nearly every package, which the other commands do not need.
+        # These import nearly every package, which the other commands do not need. Modules live as
+        # long as the process, so searching them for garbage would only delay the start.
+        gc.disable()
         from gateway.plugin import open_plugin  # noqa: PLC0415
         from node.daemon import run_node  # noqa: PLC0415
 
+        gc.freeze()
+        gc.enable()
         try:
             with asyncio.Runner(loop_factory=_loop_factory()) as runner:
                 runner.run(run_node(directory, config, load, open_plugin))
