@@ -161,7 +161,8 @@ class LocalNetwork:
         """Runs a `medlock` command against the network, and returns its standard output. Raises
         `subprocess.CalledProcessError`, with the command's message, if it fails."""
         if isinstance(user, Patient):
-            user, node = f"patient-{user.id.hex()}", node or user.hospital
+            node = node or user.hospital
+            user = f"patient-{user.id.hex()}"
         variables = {"DIR": self.path, "TESTNET": self.path, "AS": user, "NODE": node}
         ours = {f"MEDLOCK_{name}": str(value) for name, value in variables.items() if value}
         try:

@@ -1,7 +1,6 @@
 """The gateways of two hospitals on real nodes, as staff and patients use them: FHIR requests with
 tokens, and transactions signed by wallets."""
 
-import asyncio
 import json
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
@@ -19,6 +18,7 @@ from chain.errors import InvalidMessage
 from chain.ownership import is_hash_of
 from chain.transaction import BODY, SIGNED
 from client import endpoints
+from client.api import connect
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.errors import ApiError, NotARecipient, Tampered
@@ -124,9 +124,9 @@ class Gateways:
     async def token(self, node: str, who: str) -> str:
         if (node, who) not in self._tokens:
             wallet = self.staff.get(who) or self.network.wallet(who)
-            self._tokens[node, who] = await asyncio.to_thread(
-                self.network.local.token, wallet, node
-            )
+            identity = (wallet.principal, wallet.signing_key)
+            async with connect(self.network.base(node), identity) as api:
+                self._tokens[node, who] = (await api._transport.token()).text
         return self._tokens[node, who]
 
     async def alerts(self, node: str, who: str, after: int) -> AsyncIterator[dict[str, Any]]:

@@ -88,7 +88,7 @@ class ForkedNetwork(LocalNetwork):
 class Testnet:
     """A test network in `path`. `names` lists its nodes and must be a prefix of `NODES`.
 
-    The command line starts it with an empty ledger. `local` provides faults, wallets and tokens.
+    The command line starts it with an empty ledger. `local` provides its faults and wallets.
     """
 
     __test__ = False
