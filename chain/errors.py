@@ -84,6 +84,8 @@ class MedlockError(Exception):
         self.field = field or self.field
         self.status = self.kind.status
         super().__init__(self.code)
+        if self.fix:
+            self.add_note(f"Fix: {self.fix}")  # A traceback shows notes, but not attributes.
 
     def __str__(self) -> str:
         located = f"{self.code} at {self.field}" if self.field else self.code

@@ -1,5 +1,6 @@
 """A client that acts with a wallet, with one call for each common task."""
 
+import asyncio
 import hmac
 import os
 import re
@@ -47,6 +48,8 @@ from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.fields import Purpose
 
+RACES_MAX: Final = 5
+"""How often a patient's write starts over because another client has changed the category key."""
 _JSON: Final = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -76,6 +79,8 @@ class WalletClient(Client):
         if isinstance(network, Genesis):
             self._genesis, network = network, Network(network.chain_id, network.hash)
         self.network = network
+        # Each write by a patient opens the next key epoch, so only one can succeed at a time.
+        self._writing = asyncio.Lock()
         self.report: Callable[[str], None] = lambda _: None
         """Receives sentences for the user, such as where a read was logged."""
 
@@ -110,7 +115,16 @@ class WalletClient(Client):
                 "the write's transaction is not known",
                 "look up the transaction with your organization's service wallet",
             )
-        return self._verified(transaction, await self.receipt(transaction))
+        try:
+            return self._verified(transaction, await self.receipt(transaction))
+        except ApiError as error:
+            if error.kind is not Kind.MISSING:
+                raise
+            fix = (
+                "wait until the node has the block; if a gateway or someone else signed the "
+                "transaction, use your organization's service wallet"
+            )
+            raise ApiError(error.code, error.cause, fix, status=error.status) from None
 
     async def register_patient(
         self, resource: Mapping[str, Any], *, idempotency_key: str | None = None
@@ -150,7 +164,8 @@ class WalletClient(Client):
                     self, raw, Destination(patient, tag, demo_wallet), write.key
                 )
             name = "restricted" if is_labeled(document, ()) else tag or GENERAL
-            return await self._write_own(raw, patient or self.wallet.principal, name, write)
+            async with self._writing:
+                return await self._write_own(raw, patient or self.wallet.principal, name, write)
 
     async def read_record(
         self,
@@ -238,19 +253,32 @@ class WalletClient(Client):
         resources = [each for _, each in read_entries(raw)]
         contents = [canonical(each) for each in resources]
         random = seeded(self._digest(write.key, category, contents))
-        ids = [new_record_id(patient, random(RANDOM_BYTES), self.wallet.author) for _ in resources]
+        records = [
+            WrittenRecord(
+                new_record_id(patient, random(RANDOM_BYTES), self.wallet.author),
+                patient,
+                str(each["resourceType"]),
+            )
+            for each in resources
+        ]
         chosen = await find_category(self, self.wallet, patient, category)
-        builder = self.builder()
-        key = (await category_target(self, self.reader(), patient, chosen)).write_key(builder)
-        records = []
-        for record, resource, content in zip(ids, resources, contents, strict=True):
-            builder.put(content, key, record)
-            records.append(WrittenRecord(record, patient, str(resource["resourceType"])))
-        try:
-            await self._commit_once(builder, write)
-        except ApiError as error:
-            if not (error.is_refusal and await self._exists(endpoints.RECORD, ids[0])):
-                raise
+        target = await category_target(self, self.reader(), patient, chosen)
+        for races in range(RACES_MAX + 1):
+            builder = self.builder()
+            key = target.write_key(builder)
+            for record, content in zip(records, contents, strict=True):
+                builder.put(content, key, record.id)
+            try:
+                await self._commit_once(builder, write)
+                break
+            except ApiError as error:
+                if not error.is_refusal:
+                    raise
+                if await self._exists(endpoints.RECORD, records[0].id):
+                    break
+                used, target = target, await category_target(self, self.reader(), patient, chosen)
+                if target.current == used.current or races == RACES_MAX:
+                    raise
         return await written(self, records)
 
     async def _commit_once(self, builder: TransactionBuilder, write: Write) -> Submitted:

@@ -60,7 +60,6 @@ class OperatorError(MedlockError):
         super().__init__(source.code, cause or "", fix or "", source.field)
         self.why = why or self.why
         self.exit_code = Exit(self.kind.exit_code)
-        self.add_note(f"Fix: {self.fix}")  # Python programs see this in the traceback.
 
     def __str__(self) -> str:
         return f"[{self.number}] {self.cause}"

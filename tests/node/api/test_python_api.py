@@ -4,10 +4,13 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 import medlock
+from chain.receipt import RECEIPT
 from tests.node.api.conftest import Node
 
 ROOT = Path(__file__).parents[3]
@@ -41,3 +44,22 @@ async def test_commit_raises_the_code_of_a_rejection(node: Node) -> None:
         with pytest.raises(medlock.ApiError) as error:
             await client.commit(builder)
     assert error.value.code == "record.unknown"
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+async def test_a_commit_needs_its_own_valid_receipt(
+    node: Node, monkeypatch: pytest.MonkeyPatch, *, is_forged: bool
+) -> None:
+    node.solo.autocommit = True
+    node.clock.follow_real_time()
+    async with medlock.connect(node.runner.url, node.cast.service, node.solo.genesis) as client:
+        first, second = client.builder(), client.builder()
+        author = medlock.organization_recipient((await client.members())[0])
+        for builder in (first, second):
+            builder.register_without_keys(builder.new_id(), author)
+        receipt = RECEIPT.decode((await client.commit(first)).receipt or b"")
+        if is_forged:
+            receipt = replace(receipt, header=replace(receipt.header, timestamp_ms=1))
+        monkeypatch.setattr(node.solo, "receipt", AsyncMock(return_value=RECEIPT.encode(receipt)))
+        with pytest.raises(medlock.NotVerified):
+            await client.commit(first if is_forged else second)
