@@ -364,7 +364,7 @@ class CommitTimeout(OperatorError):
     why = "a quorum of validators must be connected and agree"
     fix = (
         "run medlock why-stalled to see which votes are missing; the transaction may still commit, "
-        "so check its outcome before you run the command again"
+        "so check its outcome before you run the command again (medlock receipt get ID)"
     )
 
 
