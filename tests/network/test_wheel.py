@@ -27,9 +27,11 @@ from web.libraries import NODE_JS
 pytestmark = [pytest.mark.network, pytest.mark.long]
 ROOT = Path(__file__).parents[2]
 SCENARIO = ROOT / "configs" / "scenarios" / "power-cut.toml"
-EXAMPLE = ROOT / "docs" / "testing-on-medlock.md"
+TESTING = ROOT / "docs" / "testing-on-medlock.md"
+SIMULATOR = ROOT / "docs" / "simulator.md"
 TUTORIAL = ROOT / "docs" / "tutorial.md"
 IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
+RESOLVE = "import pkgutil, sys; [pkgutil.resolve_name(name) for name in sys.argv[1:]]"
 LEAKING = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
 """Prefixes of the environment variables that could point to the checkout."""
 BUILD = ("build", "--wheel", "--no-build-isolation")
@@ -216,11 +218,50 @@ def test_the_simulator_runs_seeds_and_scenarios_and_writes_a_trace_page(installe
     assert "</html>" in (installed.path / "run.html").read_text("utf-8")
 
 
-def test_the_pytest_fixture_works_outside_the_repository(installed: Project) -> None:
-    example = re.search(r"```python\n(.*?)```", EXAMPLE.read_text("utf-8"), re.DOTALL)
-    assert example is not None
-    (installed.path / "test_example.py").write_text(example[1], "utf-8")
+def examples(page: Path) -> dict[str, list[str]]:
+    """Returns the code blocks of a page by language."""
+    found: dict[str, list[str]] = {}
+    for language, code in re.findall(r"```(.*?)\n(.*?)```", page.read_text("utf-8"), re.DOTALL):
+        found.setdefault(language, []).append(code)
+    return found
+
+
+def test_the_simulator_s_examples_and_names_work_outside_the_repository(installed: Project) -> None:
+    tests, program = examples(SIMULATOR)["python"]
+    (installed.path / "test_example.py").write_text(tests, "utf-8")
     assert "5 passed" in installed.run("pytest", "-q", "test_example.py")
+    installed.run("python", "-c", program)
+    names = re.findall(r"`(medlock(?:\.\w+)+)`", SIMULATOR.read_text("utf-8"))
+    installed.run("python", "-c", RESOLVE, *names)
+
+
+def test_another_project_runs_every_example_of_the_testing_guide(
+    installed: Project, wheel: Path, tmp_path: Path
+) -> None:
+    """The commands of the guide's CI workflow run its Python examples and the README's test."""
+    guide = examples(TESTING)
+    assert guide.keys() == {"python", "sh", "yaml"}, "every kind of example must be run here"
+    files = {code.splitlines()[0].removeprefix("# "): code for code in guide["python"]}
+    (readme,) = examples(ROOT / "README.md")["python"]
+    assert len(readme.splitlines()) <= 10
+    for name, code in (files | {"test_readme.py": readme}).items():
+        assert "def test_" in code
+        (tmp_path / name).write_text(code, "utf-8")
+    (tmp_path / "vendor").mkdir()
+    shutil.copy(wheel, tmp_path / "vendor")
+    installed.install("pip")
+
+    def shell(script: str) -> str:
+        setup = 'cd "$1"; PATH="$PATH:/usr/bin:/bin"\n'
+        return installed.run("/bin/bash", "-euo", "pipefail", "-c", setup + script, "-", tmp_path)
+
+    for script in guide["sh"]:
+        shell(script)
+    (workflow,) = guide["yaml"]
+    output = shell("\n".join(re.findall(r"- run: (.*)", workflow)))
+    count = "".join((*guide["python"], readme)).count("def test_")
+    assert "2 workers" in output
+    assert f"= {count} passed in " in output
 
 
 def test_help_starts_quickly(installed: Project) -> None:
