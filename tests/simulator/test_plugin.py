@@ -3,6 +3,7 @@
 import math
 import re
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -278,7 +279,9 @@ async def test_failed_waits_and_starts_say_why(medlock_simulation: AsyncSimulati
 async def test_connecting_points_to_the_fixture_with_real_nodes(
     medlock_simulation: AsyncSimulation, host: str
 ) -> None:
+    wallet = medlock.new_wallet("patient", None, Random(0).randbytes)
+    genesis = medlock_simulation.simulation.genesis
     with pytest.raises(RuntimeError, match="use the medlock_network fixture"):
-        async with medlock.connect(f"http://{host}:1") as client:
+        async with medlock.connect(f"http://{host}:1", wallet, genesis) as client:
             await client.get(medlock.endpoints.RECORD, bytes(16))
     assert medlock_simulation.now_s < 5, "the client must not retry"
