@@ -280,6 +280,9 @@ def running(
     network.up(*options)
     try:
         yield network
+    except Exception as error:
+        error.add_note(network.local.report())
+        raise
     finally:
         network.down()
 

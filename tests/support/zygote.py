@@ -106,6 +106,8 @@ def _start_servers(python: Path, cwd: Path, environ: dict[str, str], *arguments:
             env=environ | {"PYTHONHASHSEED": seed},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
+            # A signal to the tests' process group must leave the server alive to kill the nodes.
+            start_new_session=True,
         )
         atexit.register(server.communicate)
         assert server.stdout is not None
