@@ -2,6 +2,7 @@
 
 import asyncio
 import hmac
+import math
 import os
 import re
 import ssl
@@ -13,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from chain.errors import Kind
+from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
 from chain.receipt import Verified
@@ -156,7 +157,7 @@ class WalletClient(Client):
         `category` is a name or a hex ID, and a restricting security label overrides it.
         `demo_wallet` says whether a test network creates a wallet for a new patient.
         """
-        raw = resource if isinstance(resource, bytes) else _JSON.encode(dict(resource))
+        raw = resource if isinstance(resource, bytes) else _JSON.encode(_finite(resource))
         document, tag = parse(raw), None if category is None else category_tag(category)
         with self._resume(idempotency_key, "record", canonical(document), patient, tag) as write:
             if self.wallet.kind != "patient":
@@ -314,11 +315,11 @@ class WalletClient(Client):
         return True
 
     def _resume(self, key: str | None, *arguments: object) -> AbstractContextManager[Write]:
-        if key is not None and not re.fullmatch(r"[!-~]{1,255}", key):
+        if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]{1,255}", key)):
             raise UsageError(
                 "idempotency_key.malformed",
-                "an idempotency key must have 1 to 255 ASCII characters and no spaces",
-                "use a value such as a UUID",
+                "an idempotency key must be a string of 1 to 255 ASCII characters without spaces",
+                "use a value such as str(uuid.uuid4())",
             )
         return resume(self._digest(key, *arguments), key)
 
@@ -348,6 +349,18 @@ class WalletClient(Client):
                 "do not rely on this transaction, because it has changed nothing",
             )
         return verified
+
+
+def _finite(value: object) -> object:
+    """Returns a copy of a JSON value. Rejects NaN and infinity, which would be encoded as null."""
+    match value:
+        case Mapping():
+            return {key: _finite(each) for key, each in value.items()}
+        case list() | tuple():
+            return list(map(_finite, value))
+        case float() if not math.isfinite(value):
+            raise InvalidMessage("json.malformed", "", "NaN and Infinity are not valid JSON")
+    return value
 
 
 @asynccontextmanager

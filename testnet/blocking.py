@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import threading
+import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
@@ -10,15 +11,16 @@ from functools import cached_property
 from typing import Any, TypeVar
 
 from client.wallet_client import WalletClient
+from node.operator.errors import NoTestnet
 
 T = TypeVar("T")
 
 
 class LoopThread:
-    """An event loop in a thread of its own. Closing it also closes the contexts on its `stack`."""
+    """An event loop in a thread of its own."""
 
     def __init__(self) -> None:
-        self.stack = AsyncExitStack()
+        self._stack = AsyncExitStack()
         self._closing = asyncio.Event()
         self._loop: Future[asyncio.AbstractEventLoop] = Future()
         self._thread = threading.Thread(target=asyncio.run, args=(self._serve(),), daemon=True)
@@ -26,12 +28,31 @@ class LoopThread:
 
     async def _serve(self) -> None:
         self._loop.set_result(asyncio.get_running_loop())
-        async with self.stack:
+        async with self._stack:
             await self._closing.wait()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs `coroutine` on the loop, and blocks until it has a result."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop.result()).result()
+        if self._closing.is_set():
+            coroutine.close()
+            raise NoTestnet(
+                "the network has been closed", fix="use its clients only inside its with block"
+            )
+        future = asyncio.run_coroutine_threadsafe(coroutine, self._loop.result())
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # A call that a test's timeout interrupts must not keep running.
+
+    def enter(self, context: AbstractAsyncContextManager[T], owner: object) -> T:
+        """Enters `context`, and leaves it when `owner` is discarded or the loop is closed."""
+        stack = self._stack.push_async_exit(AsyncExitStack())
+        weakref.finalize(owner, self._leave, stack)
+        return self.run(stack.enter_async_context(context))
+
+    def _leave(self, stack: AsyncExitStack) -> None:
+        if not self._closing.is_set():
+            asyncio.run_coroutine_threadsafe(stack.aclose(), self._loop.result())
 
     def close(self) -> None:
         self._loop.result().call_soon_threadsafe(self._closing.set)
@@ -60,18 +81,23 @@ class BlockingClient:
         self._thread = thread
         self._check = check
         self._entered = AsyncExitStack()
+        self._blocks = 0
 
     async def __aenter__(self) -> WalletClient:
         self._check()
-        return await self._entered.enter_async_context(self._connect())
+        client = await self._entered.enter_async_context(self._connect())
+        self._blocks += 1
+        return client
 
     async def __aexit__(self, *_: object) -> None:
-        await self._entered.aclose()
+        self._blocks -= 1
+        if not self._blocks:  # Concurrent tasks can leave their blocks in any order.
+            await self._entered.pop_all().aclose()
 
     @cached_property
     def _client(self) -> WalletClient:
         self._check()
-        return self._thread.run(self._thread.stack.enter_async_context(self._connect()))
+        return self._thread.enter(self._connect(), owner=self)
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):  # Debuggers probe such names, which must not open a connection.

@@ -56,7 +56,6 @@ class LocalNetwork:
         self._path = None if path is None else Path(path).absolute()
         self._cleanup = ExitStack()
         self._clients: LoopThread | None = None
-        self._groups: list[list[str]] = []
         self._latencies: list[tuple[int, tuple[str, ...]]] = []
 
     def __enter__(self) -> Self:
@@ -183,7 +182,7 @@ class LocalNetwork:
         """Cuts the links between `groups`, each of which is a name or a list of names. The other
         nodes form one more group. This replaces any earlier partition. Clients are not cut off."""
         named = [[group] if isinstance(group, str) else group for group in groups]
-        self._groups = block(network.partition(self._testnet, named))
+        block(network.partition(self._testnet, named))
         self._await_links()
 
     def set_latency(self, ms: int, *names: str) -> None:
@@ -194,7 +193,7 @@ class LocalNetwork:
     def heal(self) -> None:
         """Removes the partition and all latency, and waits until the running nodes reconnect."""
         block(network.heal(self._testnet))
-        self._groups, self._latencies = [], []
+        self._latencies = []
         self._await_links()
 
     def kill(self, name: str, *others: str) -> None:
@@ -283,6 +282,10 @@ class LocalNetwork:
     @property
     def _testnet(self) -> Testnet:
         return load_testnet(self.path)
+
+    @property
+    def _groups(self) -> list[list[str]]:
+        return network.partition_groups(self._testnet)
 
     def _start(self, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
         started = network.start(self._testnet, names)

@@ -46,6 +46,7 @@ READY_S: Final = 60.0
 RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
+_PARTITION_FILE: Final = "partition.json"
 _TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing"}
 """The reasons for a node not being ready that go away by themselves soon after startup."""
 
@@ -116,6 +117,7 @@ def stop_all(testnet: Testnet) -> list[str]:
         if not wait_until(lambda name=name: directories[name].running() is None, END_S):  # type: ignore[misc]
             kill(directories[name])
     release(testnet.path)
+    (testnet.path / _PARTITION_FILE).unlink(missing_ok=True)
     return ran
 
 
@@ -237,7 +239,18 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
     }
     bodies = {name: {"cut": sorted(others)} for name, others in cuts.items()}
     await _post_to_each(testnet, "/v1/dev/links", bodies)
+    pending = testnet.path / f"{_PARTITION_FILE}.new"
+    pending.write_text(json.dumps(whole), "utf-8")
+    pending.replace(testnet.path / _PARTITION_FILE)
     return whole
+
+
+def partition_groups(testnet: Testnet) -> list[list[str]]:
+    """Returns the groups of the current partition, if any, whichever process has made it."""
+    try:
+        return list(json.loads((testnet.path / _PARTITION_FILE).read_bytes()))
+    except FileNotFoundError:
+        return []
 
 
 async def set_latency(testnet: Testnet, ms: int, names: Sequence[str] = ()) -> None:
@@ -265,6 +278,7 @@ async def heal(testnet: Testnet) -> None:
     """Undoes `partition` and `set_latency` on the running nodes."""
     call = Request("DELETE", "/v1/dev/links")
     await asyncio.gather(*(_call_development_api(testnet, it.name, call) for it in testnet.nodes))
+    (testnet.path / _PARTITION_FILE).unlink(missing_ok=True)
 
 
 def purge(testnet: Testnet) -> None:

@@ -2,6 +2,7 @@
 
 The owner holds the only writing end of a named pipe in the network's directory, which the system
 closes however the owner exits. Each node has a watcher that waits for this (see `processes.spawn`).
+A fork of the owner closes its copy, because it may outlive the owner.
 """
 
 import os
@@ -42,7 +43,8 @@ def owned(testnet: Testnet) -> Iterator[None]:
             f"another test run is using the network in {testnet.path}",
             fix=f"choose another directory or, if that run has ended, delete {pipe}",
         ) from None
-    with _deleted_if_killed(pipe), pipe.open("r+b", buffering=0):
+    with _deleted_if_killed(pipe), pipe.open("r+b", buffering=0) as held:
+        os.register_at_fork(after_in_child=held.close)
         try:
             yield
         finally:
@@ -64,6 +66,8 @@ def _deleted_if_killed(path: Path) -> Iterator[None]:
         env={"PATH": os.defpath},
         start_new_session=True,
     ) as watcher:
+        assert watcher.stdin is not None, "the watcher reads from a pipe"
+        os.register_at_fork(after_in_child=watcher.stdin.close)
         try:
             yield
         finally:

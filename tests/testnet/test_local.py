@@ -1,11 +1,15 @@
 """`medlock.LocalNetwork` and its fixture, used as an application's tests would use them."""
 
+import asyncio
 import json
+import signal
 import socket
 import subprocess
 import sys
+import threading
 import urllib.request
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +17,7 @@ import pytest
 
 from medlock import LocalNetwork, MedlockError, OutcomeUnknown, endpoints
 from node.operator.directory import Directory
+from testnet.blocking import LoopThread
 from tests.network.harness import ForkedNetwork
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
@@ -198,3 +203,61 @@ def test_the_fixture_shares_resets_and_reports(tmp_path: Path) -> None:
         "expected the marker medlock_network(validators=4",
     ):
         assert expected in out, out
+
+
+def test_knows_about_a_partition_that_a_command_makes_or_heals(network: LocalNetwork) -> None:
+    network.run("testnet", "partition", f"{A},{B}")
+    assert f"partition: {A}, {B} | {M}, {W}" in network.report()
+    with pytest.raises(MedlockError, match="no quorum"):
+        network.new_patient()
+    network.restart(A)
+    network.run("testnet", "heal")
+    assert network.wait_for_agreement()
+
+
+async def test_tasks_can_share_a_client(network: LocalNetwork) -> None:
+    client, entered, left = network.client(A), asyncio.Event(), asyncio.Event()
+
+    async def outlast() -> int:
+        async with client as second:
+            entered.set()
+            await left.wait()
+            return await second.time_ms()
+
+    async with client:
+        task = asyncio.create_task(outlast())
+        await entered.wait()
+    left.set()
+    assert await task
+
+
+def test_a_discarded_client_closes_its_connections(network: LocalNetwork) -> None:
+    kept = network.client(A)
+    kept.time_ms()
+    before = len(list(Path("/dev/fd").iterdir()))
+    for _ in range(10):
+        network.client(A).time_ms()
+    assert kept.time_ms()
+    assert len(list(Path("/dev/fd").iterdir())) < before + 5
+
+
+def test_an_interrupted_call_does_not_continue_into_the_next_test() -> None:
+    canceled = threading.Event()
+
+    async def interrupt() -> None:
+        try:
+            await asyncio.sleep(0.1)
+            signal.pthread_kill(caller, signal.SIGUSR1)
+            await asyncio.Event().wait()
+        finally:
+            canceled.set()
+
+    caller = threading.get_ident()
+    handler = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    with closing(LoopThread()) as thread:
+        with pytest.raises(KeyboardInterrupt):
+            thread.run(interrupt())
+        signal.signal(signal.SIGUSR1, handler)
+        assert canceled.wait(10)
+    with pytest.raises(MedlockError, match="has been closed"):
+        thread.run(interrupt())

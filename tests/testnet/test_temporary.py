@@ -19,7 +19,13 @@ from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.network
 HANGING_TEST = """
+import os
+
 def test_hangs(medlock_network):
+    if os.fork() == 0:  # Like a server under test, this process survives pytest.
+        os.setsid()
+        os.read(0, 1)
+        os._exit(0)
     medlock_network.kill("wholesaler")
     print(medlock_network.path, flush=True)
     input()
@@ -46,9 +52,9 @@ def test_killed_pytest_leaves_no_nodes_and_no_files(tmp_path: Path) -> None:
         pids = [node.pid for node in load_testnet(path).nodes if node.pid]
         assert list(map(has_files, pids)) == [True] * 4
         os.killpg(run.pid, signal.SIGKILL)
-    assert starting.wait(TIMEOUT_S) == -signal.SIGKILL
-    until(lambda: not any(map(has_files, pids)), "the nodes to exit")
-    until(lambda: not path.exists(), "the directory to be deleted")
+        assert starting.wait(TIMEOUT_S) == -signal.SIGKILL
+        until(lambda: not any(map(has_files, pids)), "the nodes to exit")
+        until(lambda: not path.exists(), "the directory to be deleted")
 
 
 def test_leaving_the_block_kills_a_node_that_is_still_starting() -> None:

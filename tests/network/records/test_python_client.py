@@ -209,6 +209,7 @@ async def test_bad_arguments_store_nothing(network: LocalNetwork) -> None:
             "organization.unknown": own.grant_consent("nowhere"),
             "consent.standing": own.grant_consent(B, medlock.Provision("deny"), standing=True),
             "bundle.no_type": own.write_record({}),
+            "json.malformed": own.write_record(resource | {"onsetAge": {"value": float("nan")}}),
             "category.malformed": own.write_record(resource, category="secret"),
             "idempotency_key.malformed": own.write_record(resource, idempotency_key=""),
             "patient.cannot_register": own.register_patient({}),
