@@ -314,7 +314,7 @@ class WalletClient(Client):
             return False
         return True
 
-    def _resume(self, key: str | None, *arguments: object) -> AbstractContextManager[Write]:
+    def _resume(self, key: object, *arguments: object) -> AbstractContextManager[Write]:
         if key is not None and not (isinstance(key, str) and re.fullmatch(r"[!-~]{1,255}", key)):
             raise UsageError(
                 "idempotency_key.malformed",
