@@ -116,6 +116,7 @@ class WalletClient(Client):
                 "the write's transaction is not known",
                 "look up the transaction with your organization's service wallet",
             )
+        _check_id(transaction, "transaction", "the `transaction` of a write's result")
         try:
             return self._verified(transaction, await self.receipt(transaction))
         except ApiError as error:
@@ -157,6 +158,7 @@ class WalletClient(Client):
         `category` is a name or a hex ID, and a restricting security label overrides it.
         `demo_wallet` says whether a test network creates a wallet for a new patient.
         """
+        _check_patient(patient)
         raw = resource if isinstance(resource, bytes) else _JSON.encode(_finite(resource))
         document, tag = parse(raw), None if category is None else category_tag(category)
         with self._resume(idempotency_key, "record", canonical(document), patient, tag) as write:
@@ -184,6 +186,7 @@ class WalletClient(Client):
         whom a service reads. Raises `AccessDenied`, `ApiError` (`key.not_granted`) if the author
         grants no key within `wait_s` seconds, or `InvalidMessage` for a record above `bytes_max`.
         """
+        _check_id(record, "record", "the `id` of write_record's result")
         own = self.wallet.principal
         if self.wallet.kind == "clinician":
             if actor not in {None, own}:
@@ -216,6 +219,7 @@ class WalletClient(Client):
         By default, the consent permits everything but research and restricted records until it is
         revoked. A proxy must name the `patient`. A `standing` consent also shares the current keys.
         """
+        _check_patient(patient)
         owner, terms = patient or self.wallet.principal, provision or Provision()
         name = grantee.hex() if isinstance(grantee, bytes) else grantee
         is_id = re.fullmatch(r"[0-9a-f]{32}", name)
@@ -243,6 +247,7 @@ class WalletClient(Client):
 
     async def revoke_consent(self, consent: bytes) -> Submitted:
         """Revokes a consent, starting with the next block."""
+        _check_id(consent, "consent", "the `id` of grant_consent's result")
         with self._resume(None, "revocation", consent) as write:
             builder = self.builder()
             builder.add(ConsentRevoke(consent))
@@ -384,3 +389,17 @@ async def connect(
         client = WalletClient(Transport(url, session, identity, retry, tls=tls), wallet, trusted)
         client.load_checkpoint = lambda: checkpoint
         yield client
+
+
+def _check_id(value: object, name: str, source: str) -> None:
+    if not isinstance(value, bytes):
+        raise UsageError(
+            "codec.wrong_type",
+            f"the {name} must be an ID in bytes, not {type(value).__name__}",
+            f"pass {source}, or convert a hex ID with bytes.fromhex()",
+        )
+
+
+def _check_patient(patient: object) -> None:
+    if patient is not None:
+        _check_id(patient, "patient", "the patient's pseudonym")

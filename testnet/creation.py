@@ -209,7 +209,11 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
             made[f"hl7v2.senders.{name}.application"] = name.upper()
             made[f"hl7v2.senders.{name}.master"] = master
             made[f"hl7v2.senders.{name}.numbers"] = {"HOSP": system, "": system}
-    return made | settings.given(node.name)
+    made |= settings.given(node.name)
+    if "hl7v2.listen" not in made:
+        # Settings for all nodes may change a sender that only the hospitals have.
+        return {key: value for key, value in made.items() if not key.startswith("hl7v2.senders.")}
+    return made
 
 
 def _save_wallets(path: Path, organizations: list[Organization], random: Random) -> None:

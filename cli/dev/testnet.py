@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import click
 
-from cli.connection import testnet_directory
+from cli.connection import testnet_directory, timeout_option
 from cli.dev.demo import demo
 from cli.dev.environment import env
 from cli.dev.sample_users import HOSPITAL, link_as
@@ -29,11 +29,13 @@ from cli.output import (
     table,
 )
 from node.operator.errors import (
+    NetworkNotReady,
     NodeNotRunning,
     TestnetExists,
 )
 from testnet import processes
 from testnet.creation import ADMINISTRATOR, Settings, make_testnet
+from testnet.local import LocalNetwork
 from testnet.network import (
     NodeStatus,
     await_agreement,
@@ -261,6 +263,24 @@ def heal(path: Path) -> None:
     """Undo `medlock testnet partition` and `medlock testnet latency`."""
     asyncio.run(heal_links(load_testnet(path)))
     print_document({"healed": True}, "healed")
+
+
+@testnet.command()
+@click.argument("names", nargs=-1)
+@testnet_directory
+@timeout_option
+@json_option
+def wait(names: tuple[str, ...], path: Path, timeout_s: float) -> None:
+    """Wait until nodes have the same blocks and no pending transactions.
+
+    NAMES are the nodes to wait for (default: all).
+    """
+    try:
+        height = LocalNetwork(path=path).wait_for_agreement(*names, timeout_s=timeout_s)
+    except (NetworkNotReady, NodeNotRunning) as error:
+        fix = "run medlock testnet heal, restart or resume first, or name only connected nodes"
+        raise type(error)(error.cause, fix=fix) from None
+    print_document({"height": height}, f"the nodes agree at height {height}")
 
 
 @testnet.command()

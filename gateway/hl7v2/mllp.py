@@ -45,7 +45,11 @@ HANDSHAKE_S_MAX: Final = 10.0
 TRANSFER_S_MAX: Final = 60.0
 """The most time allowed for reading each `HEAD_BYTES` of a message, and for sending the reply."""
 _UNKNOWN_SENDER: Final = Problem(
-    "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
+    "hl7v2.unknown_sender",
+    "the sending application is unknown; add it to [hl7v2.senders] in node.toml",
+    "MSH",
+    3,
+    1,
 )
 _NOT_PRODUCTION: Final = Problem(
     "hl7v2.not_production", "the processing ID is not P; use a test network for tests", "MSH", 11, 1

@@ -41,6 +41,7 @@ def test_the_names_that_tools_call_are_there() -> None:
         genesis.create config.show config.validate
         testnet.up testnet.ps testnet.logs testnet.kill testnet.pause testnet.resume
         testnet.restart testnet.partition testnet.latency testnet.heal testnet.demo testnet.down
+        testnet.wait
         bench
         wallet.new wallet.show wallet.export record.put record.get record.list record.history
         consent.grant consent.revoke consent.list consent.explain

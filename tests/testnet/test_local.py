@@ -18,6 +18,7 @@ import pytest
 from medlock import LocalNetwork, MedlockError, OutcomeUnknown, endpoints
 from node.operator.directory import Directory
 from testnet.blocking import LoopThread
+from testnet.creation import Settings, make_testnet
 from tests.network.harness import ForkedNetwork
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
@@ -104,6 +105,9 @@ def test_faults_survive_restarts_until_they_are_healed(network: LocalNetwork) ->
     network.new_patient()
     height = network.wait_for_agreement(A, B, M)
     assert network.wait_for_agreement(W) < height
+    assert json.loads(network.run("testnet", "wait", A, B, "--json"))["height"] >= height
+    with pytest.raises(subprocess.CalledProcessError, match="medlock testnet heal"):
+        network.run("testnet", "wait", "--timeout", 1)
     network.heal()
     assert set(peers(network, W)) == {A, B, M}
     assert network.wait_for_agreement() >= height
@@ -129,6 +133,11 @@ def test_impossible_requests_fail_with_the_cause_and_the_fix(network: LocalNetwo
         (lambda: network.wait_until(bool), "no quorum.*wholesaler is down; partition", "heal"),
         (lambda: network.wait_until(bool, 0), "waited", "timeout_s"),
         (lambda: LocalNetwork().names, "has not started", "with statement"),
+        (lambda: network.client(A).revoke_consent(B), "not str", "grant_consent"),
+        (lambda: network.client(A).read_record("00"), "not str", "write_record"),
+        (lambda: network.client(A).verify(1), "not int", "transaction"),
+        (lambda: network.client(A).grant_consent(B, patient="00"), "not str", "pseudonym"),
+        (lambda: network.client(A).write_record({}, patient="00"), "not str", "pseudonym"),
     ]
     for call, cause, fix in cases:
         with pytest.raises(MedlockError, match=f"{cause}.*\nFix: .*{fix}"):
@@ -146,6 +155,13 @@ async def test_a_failed_block_gets_the_report_and_stops_the_nodes(tmp_path: Path
         async with ForkedNetwork(1, path=tmp_path):
             raise LookupError
     assert Directory(tmp_path / A).running() is None
+
+
+def test_a_setting_for_an_hl7_sender_applies_only_to_hospitals(tmp_path: Path) -> None:
+    settings = {"hl7v2.senders.admissions.application": "MYAPP"}
+    made = make_testnet(tmp_path, Settings(4, overrides={"": settings}))
+    for name in (A, B, M, W):
+        assert ("MYAPP" in made.directory(name).config_path.read_text()) == (name in {A, B})
 
 
 def test_a_node_that_cannot_start_shows_why(tmp_path: Path) -> None:

@@ -214,7 +214,10 @@ def _granted(requested: str | None, known: KnownPrincipal, node_member: str) -> 
 
 def _invalid_token() -> Problem:
     return _unauthenticated(
-        "auth.token", "the token is unknown or has expired", ', error="invalid_token"'
+        "auth.token",
+        "the token is unknown or has expired; it works only at the node that issued it, "
+        "until that node restarts",
+        ', error="invalid_token"',
     )
 
 
