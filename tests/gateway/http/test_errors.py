@@ -72,7 +72,8 @@ async def acknowledgment(port: MllpServer) -> tuple[str, str]:
         (InvalidMessage("codec.malformed", "body"), 400, "structure", "Validation", "AE", 1),
         (InvalidMessage("json.too_large"), 413, "too-long", "CaptureLimitExceeded", "AE", 1),
         (Rejected("consent.too_many", "actions[0]"), 422, "business-rule", "Validation", "AE", 1),
-        (Busy("mempool.full", "full", 10), 503, "transient", "Implementation", "", 4),
+        # A command reports an unknown outcome, because an earlier retry may have been accepted.
+        (Busy("mempool.full", "full", 10), 503, "transient", "Implementation", "", 6),
         (FutureError(), 403, "forbidden", "Security", "AE", 5),
     ],
     ids=lambda value: value.code if isinstance(value, MedlockError) else None,
