@@ -5,6 +5,7 @@ of one transaction, which the ledger accepts or rejects as a whole.
 """
 
 import hmac
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -472,12 +473,12 @@ class TransactionBuilder:
         return plan
 
     def request_erasure(
-        self, patient: bytes, category: bytes | None = None, record: bytes | None = None
+        self, patient: bytes, category: bytes | None = None, records: Sequence[bytes] = ()
     ) -> bytes:
-        """Requests the erasure of a record, a category or, if neither is given, all of the
+        """Requests the erasure of `records`, a category or, if neither is given, all of the
         patient's records. Returns the erasure's ID."""
         erasure = self.new_case(patient)
-        self._actions.append(ErasureRequest(erasure, category, record))
+        self._actions.append(ErasureRequest(erasure, category, tuple(sorted(set(records)))))
         return erasure
 
     def place_hold(

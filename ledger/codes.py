@@ -691,10 +691,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "erasure.unclear_scope": Explanation(
             (
-                "An erasure covers either one category, one of the patient's records, or all of "
+                "An erasure covers either one category, some of the patient's records, or all of "
                 "the patient's data."
             ),
-            "Specify at most one category or one record.",
+            "Specify a category or records, but not both.",
         ),
         "genesis.no_administrator": Explanation(
             "The member has no administrator.",

@@ -161,13 +161,13 @@ def _check_owner(records: Sequence[bytes], patient: bytes, field: str) -> None:
 
 
 def _check_erasure(action: ErasureRequest, field: str) -> None:
-    if action.record is None:
-        return
-    if action.category is not None or owner_of(action.record) != owner_of(action.erasure):
+    check_ordered(action.records, f"{field}.records")
+    is_foreign = any(owner_of(each) != owner_of(action.erasure) for each in action.records)
+    if is_foreign or (action.records and action.category is not None):
         raise InvalidMessage(
             "erasure.unclear_scope",
-            f"{field}.record",
-            "specify either a category or one of this patient's records, but not both",
+            f"{field}.records",
+            "specify either a category or some of this patient's records, but not both",
         )
 
 

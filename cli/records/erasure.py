@@ -26,20 +26,26 @@ erasure = click.Group("erasure")
 
 @erasure.command()
 @patient_option
-@click.option("--record", type=hex_id(32), help="Erase only this record.")
+@click.option(
+    "--record",
+    "records",
+    type=hex_id(32),
+    multiple=True,
+    help="Erase only this record. Can be repeated.",
+)
 @click.option("--category", help="Erase only this category: general, or a category ID.")
 @require(
-    lambda given: None in (given["record"], given["category"]),
+    lambda given: not given["records"] or given["category"] is None,
     "--record and --category cannot be used together",
 )
 @personal_command
 async def request(
-    session: Session, patient: bytes | None, record: bytes | None, category: str | None
+    session: Session, patient: bytes | None, records: tuple[bytes, ...], category: str | None
 ) -> None:
-    """Request the erasure of all of a patient's records, or of one record or category."""
+    """Request the erasure of all of a patient's records, or of some records or a category."""
     owner, builder = session.patient(patient), session.api.builder()
     scope = None if category is None else await session.category(owner, category)
-    requested = builder.request_erasure(owner, scope, record)
+    requested = builder.request_erasure(owner, scope, records)
     made = await session.submit(builder, erasure=requested, patient=owner)
     print_document(made, f"erasure {made['erasure']}\nrequested at height {made['height']}")
 
@@ -65,7 +71,7 @@ async def approve(session: Session, erasure: bytes) -> None:
         f"{made['status']} at height {made['height']}: {made['hashes']} attachments are no longer "
         "referenced, served or fetched"
     )
-    if made["record"] is None:
+    if not made["records"]:
         command = _forget_command(made, "WALLET")
         text += f"\nwallets outside the nodes still have the keys; for each one, run: {command}"
     print_document(made, text)
@@ -116,7 +122,7 @@ def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
     """Counts the category keys that should be deleted from `wallet` after the erasure `each`. That
     is 0 if the erasure is unfinished or of a single record, or if the wallet is the patient's."""
     patient, entry = owner_of(each.id), each.entry
-    if entry.status != "erased" or entry.record is not None or wallet.principal == patient:
+    if entry.status != "erased" or entry.records or wallet.principal == patient:
         return 0
     kept = wallet.without_patient(patient, entry.category)
     return len(wallet.category_keys) - len(kept.category_keys)
@@ -125,8 +131,8 @@ def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
 def _document(session: Session, each: ListedErasure) -> dict[str, Any]:
     entry, patient = each.entry, owner_of(each.id)
     what = "all records of the patient"
-    if entry.record is not None:
-        what = f"record {entry.record.hex()}"
+    if entry.records:
+        what = ", ".join(f"record {record.hex()}" for record in entry.records)
     elif entry.category is not None:
         what = f"category {category_label(entry.category, patient, session.wallet)}"
     return entry_document(

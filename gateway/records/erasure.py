@@ -100,9 +100,10 @@ class Eraser(BlockConsumer):
         )
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
-        await self._chain.in_thread(
-            partial(self.forget, owner_of(erasure), entry.category, entry.record)
-        )
+        for record in entry.records or (None,):
+            await self._chain.in_thread(
+                partial(self.forget, owner_of(erasure), entry.category, record)
+            )
         await self._chain.in_thread(self._database.purge)
         # The attachments were marked as erased before their tombstones entered the state.
         await self._chain.finish_erasures()

@@ -58,11 +58,9 @@ def walk_scope(
 
 def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
     # Unfinished erasures store an index into these tuples (`Walk.place`), so only append to them.
-    if entry.record is not None:
-        return (
-            (RECORD.prefix + entry.record, RECORD),
-            (RECORD_VERSION.prefix + entry.record, RECORD_VERSION),
-        )
+    if entry.records:
+        tables = (RECORD, RECORD_VERSION)
+        return tuple((table.prefix + each, table) for each in entry.records for table in tables)
     patient = owner_of(erasure)
     keys = patient if entry.category is None else patient + entry.category
     ranges: tuple[_Range, ...] = (

@@ -52,28 +52,27 @@ categories."""
 def request_erasure(request: Request, action: ErasureRequest) -> None:
     """Records an erasure request, unless a legal hold covers the data."""
     patient = owner_of(action.erasure)
-    category, target = action.category, None
-    if action.record is not None:
-        target = target_of(request.state, action.record)
-        if target is None:
-            raise Rejected("record.unknown", "record")
-        category = target.category
-    named: Categories = () if category is None else (category,)
-    affected = named if action.record is None else _categories_of(request.state, action.record)
-    require_patient(request, patient, "erasure", affected, "erasure")
+    targets = [target_of(request.state, each) for each in action.records]
+    if None in targets:
+        raise Rejected("record.unknown", "records")
+    named: Categories = () if action.category is None else (action.category,)
+    named += tuple(each.category for each in targets if each)
+    for affected in [_categories_of(request.state, each) for each in action.records] or [named]:
+        require_patient(request, patient, "erasure", affected, "erasure")
     registered = check_registered(request.state, patient, "erasure")
     home = registered.organization
     # A category can contain any author's records, so provisional keys erase only single records.
-    if registered.provisional and (target is None or not keys_cover(request.state, target)):
+    is_covered = targets and all(each and keys_cover(request.state, each) for each in targets)
+    if registered.provisional and not is_covered:
         raise Rejected("identity.provisional", "erasure")
     check_open(request.state, patient, named, "category")
-    if action.record is not None and is_record_erased(request.state, action.record):
-        raise Rejected("scope.erased", "record")
+    if any(is_record_erased(request.state, each) for each in action.records):
+        raise Rejected("scope.erased", "records")
     if ERASURE.get(request.state, action.erasure) is not None:
         raise Rejected("erasure.exists", "erasure")
     entry = ErasureEntry(
         action.category,
-        action.record,
+        action.records,
         request.sender,
         request.block.timestamp_ms,
         "requested",
@@ -118,11 +117,11 @@ def approve(request: Request, action: ErasureApprove) -> None:
 
 def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
     """Returns True if a legal hold prevents approving this erasure. False once it is approved."""
-    patient, record = owner_of(erasure), entry.record
+    patient = owner_of(erasure)
     if entry.status != "requested" or not is_held(state, patient, entry.category):
         return False
-    categories = () if record is None else _categories_of(state, record)
-    return not categories or any(is_held(state, patient, each) for each in categories)
+    affected = (each for it in entry.records for each in _categories_of(state, it) or (None,))
+    return not entry.records or any(is_held(state, patient, each) for each in affected)
 
 
 def _categories_of(state: EntryReader, record: bytes) -> Categories:
@@ -140,10 +139,11 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     """Starts an erasure by blocking reads and writes of the data that it covers."""
     if is_on_hold(request.state, erasure, entry):
         raise Rejected("erasure.on_hold", "erasure")
-    if entry.record is None:
+    if not entry.records:
         close(request, owner_of(erasure), entry.category, erased=True)
-    else:
-        ERASED_RECORD.put(request.state, entry.record, entry=TombstoneEntry(erasure))
+    for record in entry.records:
+        if ERASED_RECORD.get(request.state, record) is None:
+            ERASED_RECORD.put(request.state, record, entry=TombstoneEntry(erasure))
     retained = request.parameters.retention_ms > 0
     return _advance(request, entry, "examining" if retained else "erasing", START)
 
@@ -175,10 +175,11 @@ def _is_retained(request: Request, found: Found) -> bool:
 
 
 def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    if entry.record is None:
+    if not entry.records:
         close(request, owner_of(erasure), entry.category, erased=False)
-    else:
-        ERASED_RECORD.put(request.state, entry.record, entry=None)
+    for record in entry.records:
+        if ERASED_RECORD.get(request.state, record) == TombstoneEntry(erasure):
+            ERASED_RECORD.put(request.state, record, entry=None)
     return _advance(request, entry, "refused", START)
 
 

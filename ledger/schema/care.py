@@ -111,8 +111,12 @@ class GoalReport(Record, frozen=True, tag="goal.report"):
     document: Reference
 
 
+ERASED_RECORDS_MAX: Final = 64
+ErasedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=ERASED_RECORDS_MAX)]
+
+
 class ErasureRequest(Record, frozen=True, tag="erasure.request"):
-    """Requests the erasure of a record, a category or, if neither is given, all of a patient's
+    """Requests the erasure of `records`, a category or, if neither is given, all of a patient's
     data.
 
     Sender: the patient or a proxy.
@@ -120,7 +124,7 @@ class ErasureRequest(Record, frozen=True, tag="erasure.request"):
 
     erasure: CaseId
     category: CategoryId | None
-    record: RecordId | None
+    records: ErasedRecords
 
 
 class ErasureApprove(Record, frozen=True, tag="erasure.approve"):
@@ -257,7 +261,7 @@ class Walk(Record, frozen=True):
 
 
 class ErasureEntry(Record, frozen=True):
-    """The erasure of a record, a category or, if neither is set, all of a patient's data.
+    """The erasure of `records`, a category or, if neither is set, all of a patient's data.
 
     Approval blocks access to the data. In status `examining`, records are checked for unexpired
     retention periods; if one is found, the status becomes `refused` and the block is lifted. In
@@ -265,7 +269,7 @@ class ErasureEntry(Record, frozen=True):
     """
 
     category: CategoryId | None
-    record: RecordId | None
+    records: ErasedRecords
     requested_by: PrincipalId
     requested_ms: Milliseconds
     status: ErasureStatus

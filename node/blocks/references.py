@@ -60,11 +60,11 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
 
 def erased_by(store: Store, erasure: bytes) -> list[bytes]:
     """Returns the hashes of the erased attachments that may belong to the erasure with the ID
-    `erasure`. Unless that erasure is for a single record, the result includes all of the patient's
+    `erasure`. Unless that erasure is for named records, the result includes all of the patient's
     erased attachments. Reads every tombstone."""
     entry = ERASURE.get(decoded(store.state), erasure)
     # A tombstone names only its first erasure, so a wide erasure matches all of the patient's.
-    start = erasure if entry and entry.record else owner_of(erasure)
+    start = erasure if entry and entry.records else owner_of(erasure)
     pairs = store.state.scan(TOMBSTONE.prefix)
     return tombstones(key for key, raw in pairs if TOMBSTONE.decode(raw).erasure.startswith(start))
 

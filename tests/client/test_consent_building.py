@@ -239,7 +239,7 @@ def test_emergency_reason_is_sealed_to_those_concerned(harness: Harness) -> None
 
 def test_requests_an_erasure(harness: Harness) -> None:
     asking = harness.builder(harness.patient)
-    asking.add(ErasureRequest(asking.new_case(harness.patient.principal), None, None))
+    asking.add(ErasureRequest(asking.new_case(harness.patient.principal), None, ()))
     harness.commit(asking)
     ((_, entry),) = ERASURE.page(harness.ledger, harness.patient.principal, 9)
     assert entry.status == "requested"

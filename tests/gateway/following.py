@@ -206,7 +206,11 @@ async def request_erasure(
     erasure = new_case_id(
         harness.anna.principal, harness.hospitals.random(16), harness.anna.principal
     )
-    assert (await harness.submit(harness.anna, ErasureRequest(erasure, category, record))).ok
+    assert (
+        await harness.submit(
+            harness.anna, ErasureRequest(erasure, category, (record,) if record else ())
+        )
+    ).ok
     return erasure
 
 

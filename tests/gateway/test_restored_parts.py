@@ -182,7 +182,7 @@ class Pair:
             patient.wallet.principal, self.hospitals.random(16), patient.wallet.principal
         )
         for sender, action in (
-            (patient.wallet, ErasureRequest(erasure, None, record)),
+            (patient.wallet, ErasureRequest(erasure, None, (record,) if record else ())),
             (self.hospitals.staff[A]["administrator"], ErasureApprove(erasure)),
         ):
             builder = TransactionBuilder(self.network, sender, self.hospitals.random)

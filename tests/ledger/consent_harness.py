@@ -157,7 +157,7 @@ def erasure(
     category: bytes | None = None,
     record: bytes | None = None,
 ) -> ErasureRequest:
-    return ErasureRequest(case_of(patient, name), category, record)
+    return ErasureRequest(case_of(patient, name), category, (record,) if record else ())
 
 
 def hold(name: str = "hold", patient: str = "anna", category: bytes | None = None) -> HoldPlace:

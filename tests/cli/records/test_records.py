@@ -459,7 +459,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     assert "erasure.not_approver" in cli.fails(*approve, "hospital-b-administrator")["cause"]
     cli.command_node.held_back = (ErasureAttest,)
     done = cli.ok(*approve, "hospital-a-administrator")
-    assert (done["status"], done["record"]) == ("erased", cli.record)
+    assert (done["status"], done["records"]) == ("erased", [cli.record])
     status = cli.ok("erasure", "status", asked["erasure"], "--as", cli.patient)
     assert status["attestations"] == [{"organization": "hospital-a", "attested_ms": None}]
     assert "0 of 1 members have attested" in cli.output(

@@ -53,7 +53,7 @@ async def with_keys(ward: Ward, number: str = "1") -> bytes:
 
 async def erase(ward: Ward, person: bytes) -> None:
     case, harness = new_case_id(person, bytes(16), person), ward.harness
-    await harness.submit(harness.wallet(person), ErasureRequest(case, None, None))
+    await harness.submit(harness.wallet(person), ErasureRequest(case, None, ()))
     while (entry := patient_queries.erasure(ward.state, case)) and entry.status != "erased":
         await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     await harness.settled()

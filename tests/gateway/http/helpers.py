@@ -50,7 +50,9 @@ async def vote(harness: Harness, subject: Subject) -> None:
 async def erase(harness: Harness, pseudonym: bytes, record: bytes | None = None) -> bytes:
     """Erases one record, or all of a patient's data. Returns the erasure's id."""
     case = new_case_id(pseudonym, random_bytes(16), pseudonym)
-    await harness.submit(harness.wallet(pseudonym), ErasureRequest(case, None, record))
+    await harness.submit(
+        harness.wallet(pseudonym), ErasureRequest(case, None, (record,) if record else ())
+    )
     while patient_queries.erasure(harness.solo.store.state, case).status != "erased":
         await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     return case

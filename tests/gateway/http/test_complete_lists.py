@@ -233,7 +233,7 @@ async def test_erasing_a_merged_duplicate_leaves_the_rest_of_the_record(harness:
     await change(harness, PatientMerge, old, new)
     duplicate = bytes.fromhex(owner(old))
     case = new_case_id(duplicate, bytes(16), duplicate)
-    await harness.submit(harness.wallet(duplicate), ErasureRequest(case, None, None))
+    await harness.submit(harness.wallet(duplicate), ErasureRequest(case, None, ()))
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     for path in (f"/AllergyIntolerance?patient={new}", f"/{new}/$everything", f"/{new}/$summary"):
         reply = await harness.a.get(path)

@@ -308,7 +308,7 @@ async def test_proxy_and_erasure_reach_what_was_written_under_both_pseudonyms(
     assert {record[:16] for record in records} == set(owners)
     assert any(map(attachments.has, digests))
     case = harness.builder(wallet).new_case(card)
-    await harness.submit(wallet, ErasureRequest(case, None, None))
+    await harness.submit(wallet, ErasureRequest(case, None, ()))
     while (entry := erasure(state, case)) and entry.status != "erased":
         await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     await harness.settled()

@@ -327,7 +327,7 @@ async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_e
     async def erased() -> bytes:
         liz, _ = await patient_of_b(harness)
         erasure = harness.builder(liz).new_case(liz.principal)
-        await harness.submit(liz, ErasureRequest(erasure, None, None))
+        await harness.submit(liz, ErasureRequest(erasure, None, ()))
         await harness.submit(harness.b.staff["administrator"], ErasureApprove(erasure))
         await harness.settled()
         return erasure

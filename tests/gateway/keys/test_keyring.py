@@ -111,7 +111,7 @@ async def test_key_found_during_an_erasure_is_not_cached(
     read_before = {each: attachments.read(each) for each in attachments.stored()}
     monkeypatch.setattr(attachments, "read", read_before.get)
     case = new_case_id(harness.anna.principal, b"erase all of her", harness.anna.principal)
-    assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
+    assert (await harness.submit(harness.anna, ErasureRequest(case, None, ()))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok
     assert await harness.a.keyring.find(name) == harness.general

@@ -121,7 +121,9 @@ class Partition:
     async def erase(self) -> None:
         case = self.harness.builder(self.harness.anna).new_case(self.patient)
         record = self.random.choice([None, self.allergy, self.own])
-        await self.commit(self.harness.anna, ErasureRequest(case, None, record))
+        await self.commit(
+            self.harness.anna, ErasureRequest(case, None, (record,) if record else ())
+        )
         await self.commit(self.staff["administrator"], ErasureApprove(case))
 
     async def lower_limits(self) -> None:

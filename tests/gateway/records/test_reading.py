@@ -413,7 +413,7 @@ async def test_earlier_version_in_another_category_needs_that_category(
 async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     record, other = await harness.register(TEXT, b"stays")
     case = new_case_id(harness.anna.principal, b"erase one record", harness.anna.principal)
-    assert (await harness.submit(harness.anna, ErasureRequest(case, None, record))).ok
+    assert (await harness.submit(harness.anna, ErasureRequest(case, None, (record,)))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok
     for hospital in (harness.a, harness.b):
@@ -427,7 +427,7 @@ async def test_erased_record_cannot_be_read(harness: Harness) -> None:
     with harness.a.reader.permissions_for(harness.a.requester()) as permissions:
         assert not permissions.sees(name.owner, name.category, name.author, record)
     everything = new_case_id(harness.anna.principal, b"erase all of her", harness.anna.principal)
-    assert (await harness.submit(harness.anna, ErasureRequest(everything, None, None))).ok
+    assert (await harness.submit(harness.anna, ErasureRequest(everything, None, ()))).ok
     assert (await harness.submit(administrator, ErasureApprove(everything))).ok
     with pytest.raises(Erased):
         await harness.a.reader.open_groups(harness.a.requester(), harness.anna.principal)

@@ -170,7 +170,7 @@ async def deny(harness: Harness, _: bytes) -> None:
 
 async def erase(harness: Harness, _: bytes) -> None:
     case = new_case_id(harness.anna.principal, bytes(16), harness.anna.principal)
-    assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
+    assert (await harness.submit(harness.anna, ErasureRequest(case, None, ()))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(case))).ok
 

@@ -170,7 +170,7 @@ async def test_rejects_writes_for_an_erased_patient(consumers: Consumers) -> Non
     harness = consumers.harness
     await harness.register(TEXT)
     erasure = new_case_id(harness.anna.principal, bytes(16), harness.anna.principal)
-    assert (await harness.submit(harness.anna, ErasureRequest(erasure, None, None))).ok
+    assert (await harness.submit(harness.anna, ErasureRequest(erasure, None, ()))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
     assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
     with pytest.raises(Rejected, match=r"scope\.erased"):

@@ -164,7 +164,7 @@ def test_settled_cases_stay_in_both_organizations_histories(
     for sender, action in (
         ("doctor-b", emergency("crash")),
         ("anna", AccessDispute(at, None)),
-        ("anna", ErasureRequest(crash, None, None)),
+        ("anna", ErasureRequest(crash, None, ())),
         ("auditor-a", AccessResolve(at, "unjustified", None)),
         ("auditor-a", ErasureApprove(crash)),
     ):

@@ -215,7 +215,7 @@ def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     claim = access("own", RECORD, actor="doctor-a", basis="author")
     assert harness.submit("doctor-a", claim).code == "scope.erased"
     assert harness.submit("anna", erasure("again", record=RECORD)) == Result(
-        "scope.erased", "actions[0].record"
+        "scope.erased", "actions[0].records"
     )
     assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")) == OK
 
@@ -352,7 +352,7 @@ def test_checks_who_requests_an_erasure(harness: Harness) -> None:
     assert harness.submit("carol", erasure(record=SCAN)) == OK
     assert harness.submit("anna", erasure()).code == "erasure.exists"
     missing = erasure("x", record=record_of("anna", "missing"))
-    assert harness.submit("anna", missing) == Result("record.unknown", "actions[0].record")
+    assert harness.submit("anna", missing) == Result("record.unknown", "actions[0].records")
 
 
 def test_checks_who_approves_and_attests(harness: Harness) -> None:
@@ -457,7 +457,7 @@ def test_erasing_a_record_keeps_an_attachment_with_the_same_hash(
         harness_module, "person", lambda name: patient if name == "x" else person(name)
     ):
         assert harness.commit(harness.registering("x", "gateway-b", put(victim))).results == (OK,)
-        assert harness.submit("x", ErasureRequest(case, None, victim)) == OK
+        assert harness.submit("x", ErasureRequest(case, None, (victim,))) == OK
     assert harness.submit("admin-b", ErasureApprove(case)) == OK
     assert is_record_erased(decoded(harness.state), victim)
     assert not queries.is_erased(harness.state, victim)

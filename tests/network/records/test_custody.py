@@ -162,7 +162,7 @@ async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
         assert all(each in held for each in case.attachments), name
     builder = case.builder(case.patient)
     erasure = builder.new_case(case.patient.principal)
-    builder.add(ErasureRequest(erasure, None, None))
+    builder.add(ErasureRequest(erasure, None, ()))
     await case.commit(A, builder)
     builder = case.builder(network.wallet(f"{A}-administrator"))
     builder.add(ErasureApprove(erasure))

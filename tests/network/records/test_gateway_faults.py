@@ -180,7 +180,7 @@ async def test_a_proxy_acts_only_within_its_permissions_and_categories(gateways:
     everything = granting(Provision())
     assert await gateways.rejection_code(A, everything) == "proxy.beyond_scope"
     requesting = gateways.builder(daughter)
-    requesting.request_erasure(case.pseudonym, None, None)
+    requesting.request_erasure(case.pseudonym)
     assert await gateways.rejection_code(B, requesting) == "proxy.beyond_scope"
     assert (await gateways.get(B, case.path, "doctor-b")).status == 403
     await gateways.commit(A, granting(Provision(categories=(case.general.category,))))

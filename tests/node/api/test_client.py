@@ -73,7 +73,7 @@ async def use_every_call_about_a_patient(node: Node, api: Client, record: bytes)
     own.appoint_proxy(
         card(node.cast.proxy), node.cast.proxy.signing_key, ProxyScope(("read",)), new=True
     )
-    erasure = own.request_erasure(patient, record=record)
+    erasure = own.request_erasure(patient, records=[record])
     await submit(node, api, own)
     controller = node.transactions.builder(node.cast.administrator)
     hold = controller.place_hold(patient)

@@ -43,7 +43,7 @@ async function load(patient) {
 /** Returns the erasure status of the whole record. @param {any[]} erasures @param {any[]} holds */
 function stateOf(erasures, holds) {
   const statuses = erasures
-    .filter(({ erasure }) => !erasure.category && !erasure.record)
+    .filter(({ erasure }) => !erasure.category && !erasure.records.length)
     .map(({ erasure }) => erasure.status);
   if (statuses.includes("erased")) return "erased";
   if (holds.some(({ hold }) => !hold.category)) return "held";
@@ -78,11 +78,11 @@ function Body({ data, view }) {
 
 /** @param {BodyProps<typeof load> & {erasure: any, attestations: any[]}} props */
 function Erasure({ erasure, attestations, data, view: { patient } }) {
-  const label = data.entries.find(({ id }) => id === erasure.record)?.label;
+  const label = data.entries.find(({ id }) => erasure.records.includes(id))?.label;
   const entry = label
     ? t("patient.erase.named_entry", { name: titleOf(label) })
     : t("patient.erase.an_entry");
-  const what = erasure.record
+  const what = erasure.records.length
     ? entry
     : partsInWords(erasure.category ? [erasure.category] : [], data.parts);
   const deleted = attestations.filter(({ attestation }) => attestation).length;
@@ -122,7 +122,7 @@ function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
         type: "erasure.request",
         erasure: await patient.session.newId(patient.id),
         category,
-        record,
+        records: record ? [record] : [],
       },
     ]);
     await done(t("patient.erase.done"));

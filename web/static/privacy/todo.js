@@ -293,7 +293,7 @@ function Erasure(props) {
     item: { id, erasure },
   } = props;
   const patient = patientOf(id);
-  const scope = erasure.record ? "record" : erasure.category ? "category" : "all";
+  const scope = erasure.records.length ? "record" : erasure.category ? "category" : "all";
 
   /** A large erasure takes several transactions. */
   async function approve() {

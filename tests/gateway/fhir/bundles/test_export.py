@@ -310,7 +310,7 @@ async def test_an_erasure_or_a_suspension_applies_to_a_finished_job(
     allow(b, "HRESCH")
     files = (await manifest(b))["output"]
     case = new_case_id(ann, bytes(16), ann)
-    await harness.submit(harness.wallet(ann), ErasureRequest(case, None, None))
+    await harness.submit(harness.wallet(ann), ErasureRequest(case, None, ()))
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
     found = await download(b, files)
     assert (notes(found), types(found)["Patient"]) == (["Bea at A", "Bea at B"], 1)

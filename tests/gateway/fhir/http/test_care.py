@@ -145,7 +145,7 @@ async def test_erased_records_disappear_from_every_response(harness: Harness) ->
     pseudonym, wallet = await harness.liz()
     record = (await harness.a.get("/Observation", who="service")).resources[0]["id"]
     erasure = new_case_id(pseudonym, b"e" * 16, pseudonym)
-    await harness.submit(wallet, ErasureRequest(erasure, None, None))
+    await harness.submit(wallet, ErasureRequest(erasure, None, ()))
     harness.clock.now_s += 11 * 365 * 86_400
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
     await harness.settled()

@@ -211,7 +211,7 @@ async def test_allergy_is_still_stored_after_the_patient_erased_the_summary(
     pseudonym, wallet, liz = await liz_of(harness)
     assert categories(harness, *await write(harness, about("AllergyIntolerance", liz))) == [SUMMARY]
     erasure = new_case_id(pseudonym, b"e" * 16, pseudonym)
-    await harness.submit(wallet, ErasureRequest(erasure, emergency_summary(pseudonym), None))
+    await harness.submit(wallet, ErasureRequest(erasure, emergency_summary(pseudonym), ()))
     harness.clock.now_s += 11 * 365 * 86_400
     await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
     harness.a.tokens.clear()

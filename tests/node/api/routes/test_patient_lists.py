@@ -94,7 +94,7 @@ async def test_small_contents_are_inline_until_erased(node: Node) -> None:
     assert inline[large] == headers[large] != plain[large]
 
     builder = node.transactions.builder(node.cast.patient)
-    erasure = builder.request_erasure(node.cast.patient.principal, record=small)
+    erasure = builder.request_erasure(node.cast.patient.principal, records=[small])
     await commit(node, builder)
     builder = node.transactions.builder(node.cast.administrator)
     builder.add(ErasureApprove(erasure))

@@ -126,14 +126,14 @@ async def test_care_plans_with_their_versions_and_goal_reports(node: Node) -> No
 async def test_erasures_name_every_member_that_owes_an_attestation(node: Node) -> None:
     owner, record = await with_a_record(node)
     builder = patients(node)
-    asked = builder.request_erasure(node.cast.patient.principal, record=record)
+    asked = builder.request_erasure(node.cast.patient.principal, records=[record])
     await committed(node, builder)
     builder = node.transactions.builder(node.cast.administrator)
     builder.add(ErasureApprove(asked))
     await committed(node, builder)
     (found,) = await pages(node, f"/v1/patients/{owner}/erasures")
     entry = from_document(ErasureEntry, found["erasure"])
-    assert (found["id"], entry.record, entry.status) == (asked.hex(), record, "erased")
+    assert (found["id"], entry.records, entry.status) == (asked.hex(), (record,), "erased")
     # Only one of the three members has a node.
     assert found["attestations"] == [{"organization": "hospital-a", "attestation": None}]
 

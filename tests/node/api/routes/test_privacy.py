@@ -136,8 +136,8 @@ async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
         return [(bytes.fromhex(each["id"]), each["held"]) for each in found]
 
     patient, officer = node.cast.patient, node.cast.auditor
-    assert await after(patient, ErasureRequest(first, None, record)) == [(first, False)]
-    await after(patient, ErasureRequest(second, None, None))
+    assert await after(patient, ErasureRequest(first, None, (record,))) == [(first, False)]
+    await after(patient, ErasureRequest(second, None, ()))
     assert await after(officer, HoldPlace(hold, None, None)) == [(first, True), (second, True)]
     assert [each["id"] for each in await listed(node, f"{OWN}/holds")] == [hold.hex()]
     await after(officer, HoldLift(hold))
