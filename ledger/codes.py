@@ -477,8 +477,16 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only the patient or the proxy can end an appointment.",
             "Send the transaction as the patient or the proxy.",
         ),
+        "proxy.patient_denied": Explanation(
+            "The patient has refused this personally, and a proxy cannot override that.",
+            "Ask the patient to change their decision.",
+        ),
         "proxy.self_appointed": Explanation(
             "Patients cannot appoint themselves as proxies.", "Appoint someone else."
+        ),
+        "proxy.too_many_permissions": Explanation(
+            "The proxy has already given the maximum number of permissions for this patient.",
+            "Revoke a permission that is no longer needed.",
         ),
         "proxy.unknown": Explanation(
             "The proxy is not an existing patient or proxy, and no keys were provided.",

@@ -49,13 +49,13 @@ from ledger.identity.persons import same_person
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
-from ledger.schema.consent import ConsentGrant, ConsentRevoke
+from ledger.schema.consent import ConsentGrant, ConsentRevoke, ProxyAppoint, ProxyRevoke
 from ledger.schema.fields import RESEARCH, Purpose
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.state import DecodedState
-from node.backend import Busy
+from node.backend import Busy, FollowedAction
 from node.containment import in_short, is_local
 
 CURSOR: Final = "permissions"
@@ -104,6 +104,8 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
             ErasureApprove: lambda it: (owner_of(it.erasure),),
             # Several steps can complete an identity change, whose entry lists its other patients.
             **dict.fromkeys(IDENTITY_ACTIONS, lambda it: (owner_of(it.change),)),
+            ProxyAppoint: lambda _: (),  # It affects its sender, whom the action does not name.
+            ProxyRevoke: lambda it: (it.patient,),
             RecordMove: lambda it: (owner_of(it.record),),
             RecordReseal: lambda it: (owner_of(it.record),),
         }
@@ -411,7 +413,8 @@ class Visibility:
 
     def _follow(self, after: int, last: int, stored: int) -> None:
         blocks = map(self._blocks.read, range(after + 1, last + 1))
-        actions = [each.action for block in blocks for each in block.actions]
+        followed = [each for block in blocks for each in block.actions]
+        actions = [each.action for each in followed]
         checkpoint = last - stored >= CHECKPOINT_BLOCKS
         if actions or checkpoint:
             # Take the write lock even to find that a patient is not indexed, because a writer may
@@ -421,8 +424,7 @@ class Visibility:
                     each for each in actions if isinstance(each, RecordAmend | RecordRetract)
                 )
                 self._outdate(rows, [each.record for each in changes])
-                actions = [each for each in actions if type(each) in AFFECTED_PATIENTS]
-                if _schedule_affected(rows, state, actions) or checkpoint:
+                if _schedule_affected(rows, state, followed) or checkpoint:
                     cursors.advance(rows, self.name, last)
                     self._stored = last
         self.height = max(self.height, last)
@@ -514,10 +516,12 @@ class Visibility:
         return 0 if reader == ANY_STAFF else self._database.keys.number("reader", reader) | 1
 
 
-def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
-    """Schedules permission updates for the patients whose access rules `actions` may change.
+def _schedule_affected(rows: Rows, state: DecodedState, followed: Sequence[FollowedAction]) -> bool:
+    """Schedules permission updates for the patients whose access rules `followed` may change.
     Returns whether any of those patients has records in the search index."""
+    actions = [each.action for each in followed if type(each.action) in AFFECTED_PATIENTS]
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
+    named.update(each.sender for each in followed if isinstance(each.action, ProxyAppoint))
     changes = (
         IDENTITY_CHANGE.get(state, it.change) for it in actions if isinstance(it, ChangeStep)
     )

@@ -56,7 +56,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
-from ledger.schema.consent import ConsentGrant, ConsentRevoke
+from ledger.schema.consent import ConsentGrant, ConsentRevoke, ProxyAppoint, ProxyRevoke
 from ledger.schema.custodians import ShareGrant
 from ledger.schema.record import KeyGrant
 from ledger.state import DecodedState, decoded
@@ -85,6 +85,8 @@ class KeyRotator(BlockConsumer):
             EmergencyClose,
             EmergencyReview,
             KeyGrant,
+            ProxyAppoint,
+            ProxyRevoke,
             ShareGrant,
             *IDENTITY_ACTIONS,
         }
@@ -275,6 +277,10 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
         match action:
             case ConsentRevoke() | ConsentGrant():
                 found[owner_of(action.consent)] = None
+            case ProxyRevoke():
+                found[action.patient] = None
+            case ProxyAppoint():
+                found[each.sender] = None
             case EmergencyClose() | EmergencyReview():
                 found[owner_of(action.emergency)] = None
             case KeyGrant(access=access) | ShareGrant(grant=KeyGrant(access=access)):

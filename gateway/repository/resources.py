@@ -29,6 +29,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
+from ledger.records import careplans
 from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
 
@@ -128,7 +129,7 @@ def _proposal(
             is_author = current.organization == opened.entry.organization
             versions = patient_queries.care_plan_versions(state, plan, current.version)
             proposals += [
-                (plan, entry)
+                (plan, careplans.as_of(state, entry, store.chain.next_block_ms()))
                 for entry in reversed(versions)
                 if entry.document == named or (is_author and entry.document.hex() in carried)
             ]

@@ -2,16 +2,23 @@
 docs/ledger.md)."""
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import islice, product
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.access.decision import covers_category, specificity
+from ledger.access.decision import covers_category, is_app, specificity
+from ledger.access.revocation import end_consent
 from ledger.identity.key_changes import is_granted, write_key_grant
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import check_end, check_provisional_limit, check_start, require_patient
+from ledger.identity.proxies import (
+    bind_permission,
+    check_end,
+    check_provisional_limit,
+    check_start,
+    require_patient,
+)
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
@@ -42,7 +49,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
     """Stores a patient's consent, which is a permission or a denial. A denial also revokes the same
     grantee's permissions that it fully covers, and forces new keys for its categories."""
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
-    require_patient(request, patient, "consent", action.categories, "consent")
+    mandate = require_patient(request, patient, "consent", action.categories, "consent")
     check_provisional_limit(request, patient, "consent")
     check_open(request.state, patient, action.categories, "categories")
     organization = _organization_of(request.state, grantee)
@@ -64,12 +71,16 @@ def grant(request: Request, action: ConsentGrant) -> None:
         request.block.timestamp_ms,
         None,
         None,
+        mandate,
     )
+    if mandate is not None and action.effect == "permit":
+        entry = bind_permission(request, mandate, action.consent, entry)
+        _check_not_denied(request, action, entry, organization)
     CONSENT.put(request.state, action.consent, entry=entry)
     if action.effect == "deny":
         now_ms, listed = request.block.timestamp_ms, _listed(request.state, patient, grantee)
         for each in [it for it in listed if _covers(entry, listed[it], now_ms)][:ENDED_MAX]:
-            _end(request, each, listed[each])
+            end_consent(request, each, listed[each])
     _list(request, action.consent)
     for index, key in enumerate(action.standing):
         _grant_key(request, action, key, organization, f"standing[{index}]")
@@ -78,6 +89,22 @@ def grant(request: Request, action: ConsentGrant) -> None:
         for other in same_person(request.state, patient):
             if other != patient:
                 end_epochs(request, other, ())
+
+
+def _check_not_denied(
+    request: Request, action: ConsentGrant, entry: ConsentEntry, organization: bytes
+) -> None:
+    """Rejects a proxy's permission `entry` if one of the patient's own denials leaves nothing of
+    it. A key cannot be limited to what remains, so any overlap rules out standing keys."""
+    state, now_ms, grantee = request.state, request.block.timestamp_ms, grantee_of(action.consent)
+    grantees = (grantee,) if is_app(state, grantee) else dict.fromkeys((grantee, organization))
+    for patient, denied in product(same_person(state, owner_of(action.consent)), grantees):
+        for each in _listed(state, patient, denied).values():
+            if each.is_own_denial and (
+                _covers(each, entry, now_ms)
+                or (action.standing and _overlap(patient, each, entry, now_ms))
+            ):
+                raise Rejected("proxy.patient_denied", "consent")
 
 
 def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> list[ConsentEntry]:
@@ -189,7 +216,8 @@ def overriding(
             listed = _listed(state, patient, grantee) if denied in {grantee, organization} else {}
             for each, entry in listed.items():
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
-                wins = entry.effect == "permit" and is_narrower
+                yields = denial.is_own_denial and entry.mandate is not None
+                wins = entry.effect == "permit" and is_narrower and not yields
                 if wins and _overlap(patient, denial, entry, at_ms):
                     yield each
 
@@ -197,7 +225,7 @@ def overriding(
 def _list(request: Request, consent: bytes) -> None:
     """Adds a consent to the patient's list of active consents for its grantee, and drops expired
     consents from that list."""
-    # The index must change together with the consent entries; see `_end`.
+    # The index must change together with the consent entries; see `end_consent`.
     patient, grantee, now_ms = owner_of(consent), grantee_of(consent), request.block.timestamp_ms
     key, listed = ACTIVE_CONSENTS.key(patient, grantee), _listed(request.state, patient, grantee)
     kept = [each for each, entry in listed.items() if now_ms < entry.remaining(now_ms).end_ms]
@@ -233,10 +261,12 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
     if entry is None:
         raise Rejected("consent.unknown", "consent")
     patient = owner_of(action.consent)
-    require_patient(request, patient, "consent", entry.categories, "consent")
+    mandate = require_patient(request, patient, "consent", entry.categories, "consent")
+    if mandate is not None and entry.is_own_denial:
+        raise Rejected("proxy.patient_denied", "consent")
     if entry.revoked_ms is not None:
         raise Rejected("consent.revoked_already", "consent")
-    _end(request, action.consent, entry)
+    end_consent(request, action.consent, entry)
     if entry.effect == "permit":
         end_epochs(request, patient, entry.categories)
 
@@ -247,13 +277,4 @@ def revoke_permissions(request: Request, patient: bytes) -> None:
     for consent in [each for _, entry in listed for each in entry.consents]:
         entry = CONSENT.get(request.state, consent)
         if entry is not None and entry.effect == "permit":
-            _end(request, consent, entry)
-
-
-def _end(request: Request, consent: bytes, entry: ConsentEntry) -> None:
-    revoked = replace(entry, revoked_by=request.sender, revoked_ms=request.block.timestamp_ms)
-    CONSENT.put(request.state, consent, entry=revoked)
-    key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
-    listed = request.state.read(key, ACTIVE_CONSENTS)
-    kept = () if listed is None else tuple(each for each in listed.consents if each != consent)
-    request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(kept) if kept else None)
+            end_consent(request, consent, entry)

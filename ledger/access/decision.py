@@ -6,6 +6,7 @@ specific wins, compared by grantee, category, purpose and data period; a denial 
 also stops the author, unless the author has a duty to treat. Access is denied by default. Only the
 consents that name the reader or their organization are loaded.
 
+A proxy's permission does not apply where one of the patient's own denials does.
 An app can read only under a consent that names the app itself.
 """
 
@@ -300,6 +301,8 @@ def applicable_consents(
     most specific, then denials, then id. Includes denials made under the patient's merged ids."""
     assert actor.organization is not None, "only an organization's staff can use a consent"
     found: list[Considered] = []
+    by_proxies: list[Considered] = []
+    patient_denies = False
     grantees = [(actor.principal, True)]
     if not is_app(state, actor.principal):
         grantees.append((organization_owner(actor.organization), False))
@@ -313,7 +316,11 @@ def applicable_consents(
             )
             if applies and entry.is_active(at_ms) and _fits(entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)
-                found.append(Considered(consent, entry.effect, rank))
+                yields = entry.effect == "permit" and entry.mandate is not None
+                (by_proxies if yields else found).append(Considered(consent, entry.effect, rank))
+                patient_denies |= entry.is_own_denial
+    if not patient_denies:
+        found += by_proxies
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
     # and `deciding` depend on that.
     found.sort(key=lambda each: (each.effect == "permit", each.consent))

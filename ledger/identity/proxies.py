@@ -1,34 +1,47 @@
 """Rules for proxies, who act for a patient within the scope of an appointment (invariant 2 of
-docs/ledger.md)."""
+docs/ledger.md).
+
+What a proxy sets up ends with that appointment. Permissions are shortened or revoked in the state,
+so everything that follows consents sees them end. Other entries keep a `Mandate` for `has_ended`.
+"""
 
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from ledger.access.revocation import end_consent
 from ledger.identity.principals import check_new
+from ledger.records.scopes import end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
     ACTIVE_CONSENTS,
+    ACTIVE_CONSENTS_MAX,
     APPOINTMENT,
+    CONSENT,
     PROXY_FOR,
+    PROXY_PERMISSIONS,
     AppointmentEntry,
+    ConsentEntry,
+    ConsentsEntry,
     ProxyAppoint,
     ProxyForEntry,
     ProxyKeys,
     ProxyRevoke,
 )
-from ledger.schema.fields import Categories, Permission
+from ledger.schema.fields import Categories, Mandate, Permission
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS, PrincipalEntry, ValidKey
 from ledger.state import EntryReader
 
 PROVISIONAL_GRANTS_MAX: Final = 32
 """The maximum number of consents and proxies that a patient can add while their first keys are
 provisional. The limit lets a single action revoke all of them if those keys are withdrawn."""
+END_WEIGHT: Final = 3 + 2 * ACTIVE_CONSENTS_MAX
+"""The maximum number of state writes that ending an appointment can cause."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
-    """Appoints a proxy, who must co-sign. Replaces an earlier appointment of the same proxy."""
+    """Appoints a proxy, who must co-sign. Ends an earlier appointment of the same proxy."""
     if action.proxy == request.sender:
         raise Rejected("proxy.self_appointed", "proxy")
     now_ms = request.block.timestamp_ms
@@ -45,6 +58,10 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         now_ms,
         None,
     )
+    if earlier := APPOINTMENT.get(request.state, request.sender, action.proxy):
+        entry = replace(entry, number=earlier.number + 1)
+        if earlier.revoked_ms is None:
+            end_appointment(request, request.sender, action.proxy, earlier)
     store_appointment(request, request.sender, action.proxy, entry)
 
 
@@ -113,8 +130,58 @@ def revoke(request: Request, action: ProxyRevoke) -> None:
     entry = APPOINTMENT.get(request.state, action.patient, action.proxy)
     if entry is None or entry.revoked_ms is not None:
         raise Rejected("proxy.not_appointed", "proxy")
+    end_appointment(request, action.patient, action.proxy, entry)
+
+
+def end_appointment(
+    request: Request, patient: bytes, proxy: bytes, entry: AppointmentEntry
+) -> None:
+    """Revokes an appointment and the permissions given under it, and retires the category keys that
+    the proxy or their grantees may have."""
     ended = replace(entry, revoked_ms=request.block.timestamp_ms)
-    APPOINTMENT.put(request.state, action.patient, action.proxy, entry=ended)
+    APPOINTMENT.put(request.state, patient, proxy, entry=ended)
+    for consent, permission in _permissions(request, patient, proxy).items():
+        end_consent(request, consent, permission)
+    PROXY_PERMISSIONS.put(request.state, patient, proxy, entry=None)
+    end_epochs(request, patient, entry.categories)
+
+
+def bind_permission(
+    request: Request, mandate: Mandate, consent: bytes, entry: ConsentEntry
+) -> ConsentEntry:
+    """Lists a proxy's new permission under their appointment. Returns `entry`, shortened so that it
+    expires no later than the appointment."""
+    state, patient, proxy = request.state, mandate.patient, mandate.proxy
+    given = (*_permissions(request, patient, proxy), consent)
+    if len(given) > ACTIVE_CONSENTS_MAX:
+        raise Rejected("proxy.too_many_permissions", "consent")
+    PROXY_PERMISSIONS.put(state, patient, proxy, entry=ConsentsEntry(given))
+    appointment = APPOINTMENT.get(state, patient, proxy)
+    assert appointment is not None, "the appointment of a mandate is missing from the state"
+    until_ms = min(filter(None, (entry.valid_until_ms, appointment.valid_until_ms)), default=None)
+    check_end(entry.valid_from_ms, until_ms, "valid_from_ms")
+    return replace(entry, valid_until_ms=until_ms)
+
+
+def _permissions(request: Request, patient: bytes, proxy: bytes) -> dict[bytes, ConsentEntry]:
+    """Returns, by id, the permissions that a proxy has given and that have not ended."""
+    listed, found = PROXY_PERMISSIONS.get(request.state, patient, proxy), {}
+    now_ms = request.block.timestamp_ms
+    for consent in () if listed is None else listed.consents:
+        entry = CONSENT.get(request.state, consent)
+        assert entry is not None, "an indexed consent is missing from the state"
+        if entry.revoked_ms is None and now_ms < entry.remaining(now_ms).end_ms:
+            found[consent] = entry
+    return found
+
+
+def has_ended(state: EntryReader, mandate: Mandate | None, at_ms: int) -> bool:
+    """Returns True if the appointment under which a proxy signed has been revoked or replaced, or
+    has expired by block time `at_ms`. Returns False for None, which stands for the patient."""
+    if mandate is None:
+        return False
+    entry = APPOINTMENT.get(state, mandate.patient, mandate.proxy)
+    return entry is None or entry.number != mandate.number or not is_active(entry, at_ms)
 
 
 def require_patient(
@@ -123,14 +190,15 @@ def require_patient(
     permission: Permission,
     categories: Categories | None,
     field: str,
-) -> None:
+) -> Mandate | None:
     """Requires the sender to be `patient`, or a proxy granted `permission` for `categories`.
 
     `categories` is None if the action involves no category, and empty if it involves all of them.
+    Returns the proxy's mandate, or None if the sender is the patient.
     """
     if request.sender == patient:
         check_registered(request.state, patient, field)
-        return
+        return None
     entry = APPOINTMENT.get(request.state, patient, request.sender)
     if entry is None:
         raise Rejected("patient.not_sender", field)
@@ -138,6 +206,7 @@ def require_patient(
         raise Rejected("proxy.not_appointed", field)
     if not covers(entry, permission, categories):
         raise Rejected("proxy.beyond_scope", field)
+    return Mandate(patient, request.sender, entry.number)
 
 
 def is_active(entry: AppointmentEntry, at_ms: int) -> bool:

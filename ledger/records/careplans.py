@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.identity.proxies import check_registered, require_patient
+from ledger.identity.proxies import check_registered, has_ended, require_patient
 from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
@@ -26,6 +26,7 @@ from ledger.schema.care import (
     GoalReport,
     GoalReportEntry,
 )
+from ledger.state import EntryReader
 
 FIRST_VERSION: Final = 1
 
@@ -75,22 +76,33 @@ def _current(request: Request, plan: bytes) -> CarePlanEntry:
     if entry is None:
         raise Rejected("careplan.unknown", "plan")
     check_open(request.state, owner_of(plan), (), "plan")
-    return entry
+    return as_of(request.state, entry, request.block.timestamp_ms)
+
+
+def as_of(state: EntryReader, entry: CarePlanEntry, at_ms: int) -> CarePlanEntry:
+    """Returns a version of a plan as it stands at block time `at_ms`. If a proxy accepted it
+    under an appointment that has ended, it awaits a response again."""
+    if entry.answer != "accept" or not has_ended(state, entry.mandate, at_ms):
+        return entry
+    return replace(entry, answer=None, answered_by=None, answered_ms=None, note=None, mandate=None)
 
 
 def respond(request: Request, action: CarePlanRespond) -> None:
     """Records the patient's response to a care plan's current version, replacing an earlier one."""
     entry = _current(request, action.plan)
     patient = owner_of(action.plan)
-    require_patient(request, patient, "care", None, "plan")
+    mandate = require_patient(request, patient, "care", None, "plan")
     if action.version != entry.version:
         raise Rejected("careplan.version_out_of_order", "version")
+    if mandate is not None and entry.answer == "decline" and entry.mandate is None:
+        raise Rejected("proxy.patient_denied", "answer")
     answered = replace(
         entry,
         answer=action.answer,
         answered_by=request.sender,
         answered_ms=request.block.timestamp_ms,
         note=action.note,
+        mandate=mandate,
     )
     CARE_PLAN.put(request.state, action.plan, entry=answered)
     keep_note(request, patient, action.note)

@@ -16,7 +16,16 @@ from chain.types import (
     RecordId,
     Unsigned,
 )
-from ledger.schema.fields import Answer, CaseId, Categories, ItemId, Outcome, Reference, Version
+from ledger.schema.fields import (
+    Answer,
+    CaseId,
+    Categories,
+    ItemId,
+    Mandate,
+    Outcome,
+    Reference,
+    Version,
+)
 from ledger.schema.table import Table, binary, uint32, uint64
 
 EMERGENCIES_MAX: Final = 200
@@ -227,7 +236,8 @@ class ListedCaseEntry(Record, frozen=True):
 
 
 class CarePlanEntry(Record, frozen=True):
-    """One version of a care plan, with the patient's latest response."""
+    """One version of a care plan, with the patient's latest response. `mandate` is set if a proxy
+    gave that response."""
 
     version: Version
     organization: MemberId
@@ -238,6 +248,7 @@ class CarePlanEntry(Record, frozen=True):
     answered_by: PrincipalId | None
     answered_ms: Milliseconds | None
     note: Hash | None
+    mandate: Mandate | None = None
 
 
 class GoalReportEntry(Record, frozen=True):

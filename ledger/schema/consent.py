@@ -29,6 +29,7 @@ from ledger.schema.fields import (
     ConsentId,
     Deferred,
     Effect,
+    Mandate,
     Outcome,
     Period,
     Permission,
@@ -69,7 +70,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
 
 
 class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
-    """Ends a proxy appointment.
+    """Ends a proxy appointment, and revokes the permissions that the proxy gave under it.
 
     Sender: the patient or the proxy.
     """
@@ -86,6 +87,7 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     `data_period` limits it to records whose current version was committed in that period.
     `standing` has category keys for the grantee, who can then read while the author's node is down.
     A denial also revokes each earlier permission for this grantee that it completely contradicts.
+    A proxy's permission ends with their appointment, and never overrides the patient's own denial.
 
     Sender: the patient or a proxy.
     """
@@ -204,11 +206,12 @@ ConsentAction: TypeAlias = (
 
 
 ACTIVE_CONSENTS_MAX: Final = 64
-"""The limit on a patient's active consents for one grantee."""
+"""The limit on a patient's active consents for one grantee, and active permissions by one proxy."""
 
 
 class AppointmentEntry(Record, frozen=True):
-    """A proxy appointment, active from `valid_from_ms` until it expires or is revoked."""
+    """A proxy appointment, active from `valid_from_ms` until it expires or is revoked. `number`
+    counts the patient's earlier appointments of this proxy."""
 
     permissions: Annotated[tuple[Permission, ...], Meta(max_length=4)]
     categories: Categories
@@ -217,6 +220,7 @@ class AppointmentEntry(Record, frozen=True):
     guardian: bool
     appointed_ms: Milliseconds
     revoked_ms: Milliseconds | None
+    number: Unsigned = 0
 
 
 class ProxyForEntry(Record, frozen=True):
@@ -226,7 +230,8 @@ class ProxyForEntry(Record, frozen=True):
 
 
 class ConsentEntry(Record, frozen=True):
-    """A patient's consent as stored in the state. `revoked_ms` is set when it is revoked."""
+    """A patient's consent as stored in the state. `revoked_ms` is set when it is revoked.
+    `mandate` is set if a proxy signed it."""
 
     effect: Effect
     purposes: Purposes
@@ -238,6 +243,12 @@ class ConsentEntry(Record, frozen=True):
     granted_ms: Milliseconds
     revoked_by: PrincipalId | None
     revoked_ms: Milliseconds | None
+    mandate: Mandate | None = None
+
+    @property
+    def is_own_denial(self) -> bool:
+        """Whether this is a denial that the patient signed, which no proxy can override."""
+        return self.effect == "deny" and self.mandate is None
 
     @property
     def covered_purposes(self) -> tuple[Purpose, ...]:
@@ -257,9 +268,9 @@ class ConsentEntry(Record, frozen=True):
 
 
 class ConsentsEntry(Record, frozen=True):
-    """The ids of a patient's unrevoked consents for one organization or clinician.
+    """The ids of a patient's consents for one grantee, or by one proxy.
 
-    Access decisions read this list. Expired consents stay in it until the next one is granted.
+    Expired consents stay in the list until the next one is granted.
     """
 
     consents: Annotated[tuple[ConsentId, ...], Meta(max_length=ACTIVE_CONSENTS_MAX)]
@@ -377,6 +388,10 @@ APPOINTMENT: Final = Table("proxy/", AppointmentEntry, binary("patient") + binar
 """Proxy appointments, including ended ones."""
 PROXY_FOR: Final = Table("proxy-for/", ProxyForEntry, binary("proxy") + binary("patient"))
 """The patients who have appointed each proxy."""
+PROXY_PERMISSIONS: Final = Table(
+    "proxy-permissions/", ConsentsEntry, binary("patient") + binary("proxy")
+)
+"""The permissions that each proxy has given under their current appointment."""
 CONSENT: Final = Table("consent/", ConsentEntry, binary("consent"))
 """Consents, including ended ones."""
 ACTIVE_CONSENTS: Final = Table(

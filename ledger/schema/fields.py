@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId
+from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId, Unsigned
 
 CATEGORIES_MAX: Final = 16
 """The maximum number of categories in a consent, proxy appointment, access request or emergency."""
@@ -80,6 +80,15 @@ class Period(Record, frozen=True):
 
 
 ALWAYS: Final = Period(0, 2**53 - 1)
+
+
+class Mandate(Record, frozen=True):
+    """The appointment under which a proxy signed something: `proxy`'s appointment by `patient`
+    that has this `number`."""
+
+    patient: PrincipalId
+    proxy: PrincipalId
+    number: Unsigned
 
 
 class StandingKey(Record, frozen=True):

@@ -22,6 +22,7 @@ from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of
+from ledger.records import careplans
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
 from ledger.schema.fields import Permission
@@ -104,10 +105,16 @@ async def list_care_plans(call: Call) -> Page[Any]:
     author = await only_author(call, owner, "care")
     return await read_page(
         call,
-        lambda state, *page: CARE_PLAN.page(state, owner, *page),
+        lambda state, *page: [
+            (plan, _plan_now(call, state, it)) for plan, it in CARE_PLAN.page(state, owner, *page)
+        ],
         endpoints.CARE_PLANS.item,
         (lambda row: organization_owner(row[1].organization) == author) if author else None,
     )
+
+
+def _plan_now(call: Call, state: StateSnapshot, entry: CarePlanEntry) -> CarePlanEntry:
+    return careplans.as_of(decoded(state), entry, call.next_block_ms(state))
 
 
 async def _check_plan(call: Call, plan: bytes) -> None:
@@ -124,7 +131,11 @@ async def list_plan_versions(call: Call) -> Page[CarePlanEntry]:
     plan, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
     await _check_plan(call, plan)
     found = await read_state(
-        call, lambda state: patient_queries.care_plan_versions(state, plan, limit + 1, after)
+        call,
+        lambda state: [
+            _plan_now(call, state, each)
+            for each in patient_queries.care_plan_versions(state, plan, limit + 1, after)
+        ],
     )
     return to_page(found, limit, lambda entry: entry.version)
 

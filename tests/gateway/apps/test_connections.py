@@ -244,6 +244,10 @@ async def test_a_proxys_connection_covers_only_what_the_proxy_may_read(
     # The node learns of the revocation only when it asks the other validators.
     monkeypatch.setattr(harness.a.gateway.chain, "confirm_current", catch_up)
     assert await status(app, his) == 401
+    builder = harness.builder(liz)
+    builder.appoint_proxy(card(son), son.signing_key, ProxyScope(("consent", "read")), new=False)
+    await harness.finish(builder)
+    assert await status(app, his) == 401
     allowed = await harness.a.get("/metadata", who=None, headers={"Origin": ORIGIN, **bearer(hers)})
     assert allowed.headers["Access-Control-Allow-Origin"] == ORIGIN
 

@@ -23,6 +23,7 @@ from ledger.execute import Execution
 from ledger.ids import emergency_summary, organization_owner, owner_of
 from ledger.prepare import Prepared
 from ledger.schema.care import EMERGENCY, EmergencyClose, ErasureApprove
+from ledger.schema.consent import ProxyAppoint, ProxyRevoke
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.identity_change import IdentityApprove
@@ -104,7 +105,7 @@ class Hospital(Harness):
     def commit(self, *transactions: Prepared) -> Execution:
         done = super().commit(*transactions)
         actions = tuple(
-            FollowedAction(0, 0, b"", action)
+            FollowedAction(0, 0, each.transaction.sender, action)
             for each, result in zip(transactions, done.results, strict=True)
             for action in each.actions
             if result.ok and type(action) in AFFECTED_PATIENTS
@@ -408,4 +409,6 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     )
     # Which step completes an identity change depends on who has signed, so all steps are followed.
     changing |= IDENTITY_ACTIONS
+    # These change a decision only if the proxy has given a permission.
+    changing |= {ProxyAppoint, ProxyRevoke}
     assert changing == set(AFFECTED_PATIENTS), "update gateway.index.visibility.AFFECTED_PATIENTS"

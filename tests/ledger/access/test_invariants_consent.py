@@ -64,7 +64,16 @@ class Consent:
     period: Period | None
     from_ms: int
     until_ms: int | None
+    signer: str
     revoked: bool = False
+
+    @property
+    def is_own_denial(self) -> bool:
+        return (self.effect, self.signer) == ("deny", "anna")
+
+    @property
+    def is_delegated(self) -> bool:
+        return self.effect == "permit" and self.signer != "anna"
 
     def weight(self) -> list[int]:
         parts = (self.grantee in READERS, self.categories, self.purposes, self.period)
@@ -79,8 +88,8 @@ class Consent:
             (*CATEGORIES, b"other"), (*PURPOSES, "HPAYMT"), (0, *made, far), (now, *ends, far)
         )
         own = [each for each in reads if self.fits(self.grantee, *each)]
-        is_theirs = (self.effect, self.grantee) == ("permit", denial.grantee)
-        return is_theirs and bool(own) and all(denial.fits(self.grantee, *each) for each in own)
+        permits = self.effect == "permit"
+        return permits and bool(own) and all(denial.fits(self.grantee, *each) for each in own)
 
     def fits(
         self, reader: str, category: bytes, purpose: str, made_ms: int | None, now: int
@@ -213,15 +222,20 @@ class Consents(RuleBasedStateMachine):
             start_ms=None if start is None else from_ms,
             until_ms=until_ms,
         )
+        new = Consent(
+            consent, grantee, effect, purposes, categories, data_period, from_ms, until_ms, sender
+        )
+        if allowed and new.is_delegated:
+            if term_ms := self.model.appointments[sender].until_ms:
+                new.until_ms, allowed = min(term_ms, until_ms or term_ms), from_ms < term_ms
+            denials = (each for each in self.model.consents if each.is_own_denial)
+            allowed &= not any(new.is_covered_by(each, now) for each in denials)
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:
-            new = Consent(
-                consent, grantee, effect, purposes, categories, data_period, from_ms, until_ms
-            )
             self.model.consents.append(new)
             if effect == "deny":
                 for each in self.model.consents:
-                    each.revoked |= each.is_covered_by(new, now)
+                    each.revoked |= each.grantee == grantee and each.is_covered_by(new, now)
                 self.end_epochs(categories, now)
 
     @rule(
@@ -255,6 +269,7 @@ class Consents(RuleBasedStateMachine):
         now = self.now
         consent = data.draw(st.sampled_from(self.model.consents))
         allowed = not consent.revoked and self.acts_for(sender, "consent", consent.categories)
+        allowed &= sender == "anna" or not consent.is_own_denial
         assert self.harness.submit(sender, revoke(consent.id)).ok == allowed
         if allowed:
             consent.revoked = True
@@ -284,6 +299,7 @@ class Consents(RuleBasedStateMachine):
         allowed = sender == "anna" and proxy != "anna" and cosigns
         assert self.harness.submit(sender, action, approvals=approvals).ok == allowed
         if allowed:
+            self.end_appointment(proxy)
             self.model.appointments[proxy] = Appointment(permissions, categories, until_ms)
 
     @rule(sender=st.sampled_from(SENDERS), proxy=st.sampled_from(("ben", "carol")))
@@ -293,8 +309,16 @@ class Consents(RuleBasedStateMachine):
         action = ProxyRevoke(person("anna"), person(proxy))
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:
-            assert known is not None
+            self.end_appointment(proxy)
+
+    def end_appointment(self, proxy: str) -> None:
+        known, now = self.model.appointments.get(proxy), self.harness.timestamp_ms
+        if known is not None and not known.ended:
             known.ended = True
+            self.end_epochs(known.categories, now)
+            for each in self.model.consents:
+                is_running = each.until_ms is None or now < each.until_ms
+                each.revoked |= each.is_delegated and each.signer == proxy and is_running
 
     @rule(category=st.sampled_from(CATEGORIES), number=st.integers(0, 4))
     def put(self, category: bytes, number: int) -> None:
@@ -331,6 +355,8 @@ class Consents(RuleBasedStateMachine):
             for each in self.model.consents
             if each.fits(reader, category, purpose, made_ms, now)
         ]
+        if any(each.is_own_denial for each in fitting):
+            fitting = [each for each in fitting if not each.is_delegated]
         if not fitting:
             return False, set()
         heaviest = max(each.weight() for each in fitting)

@@ -54,8 +54,7 @@ def test_new_proxy_grants_and_reads_until_revoked(harness: Harness) -> None:
     ((proxy, gone),) = APPOINTMENT.page(harness.state, ANNA, limit=9)
     assert (proxy, gone.revoked_ms) == (person("carol"), harness.timestamp_ms - 2_000)
     assert APPOINTMENT.page(harness.state, ANNA, limit=9, after=proxy) == ()
-    # Consents that the proxy granted stay active until the patient revokes them.
-    assert decision(harness, "doctor-b", RECORD).permit
+    assert not decision(harness, "doctor-b", RECORD).permit
 
 
 def test_another_patient_can_be_a_proxy_after_cosigning(harness: Harness) -> None:
