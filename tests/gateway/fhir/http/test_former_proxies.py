@@ -34,7 +34,7 @@ async def test_permission_and_acceptance_end_with_the_appointment(
     async def check(*, holds: bool) -> None:
         found = await harness.b.get(f"/Observation?patient={patient.hex()}&_total=accurate")
         assert found.document["total"] == holds
-        assert (await harness.b.get(f"/CarePlan/{made}")).status == (200 if holds else 404)
+        assert (await harness.b.get(f"/CarePlan/{made}")).status == (200 if holds else 403)
         (consent,) = (await harness.a.get(f"/Consent?patient={patient.hex()}")).resources
         assert consent["status"] == ("active" if holds else "inactive")
         assert ("extension" in (await harness.a.get(f"/CarePlan/{made}")).document) == holds
