@@ -35,6 +35,7 @@ from ledger import queries
 from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
+from ledger.identity.changes import check_join
 from ledger.identity.persons import (
     are_separated,
     join_of,
@@ -46,7 +47,6 @@ from ledger.identity.persons import (
 from ledger.identity.proxies import check_registered
 from ledger.ids import SUFFIX_BYTES, counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
-from ledger.records.moves import check_join
 from ledger.records.scopes import is_record_erased
 from ledger.schema.identity_change import (
     CORRECTIONS_MAX,

@@ -2,7 +2,8 @@
 
 One person proposes first keys, a key recovery, a merge, a separation or a join, and a privacy
 officer approves. If an affected patient has keys, the change then waits until they agree or their
-time to object is over. Every step checks again that the change is still permitted.
+time to object is over. A join always needs their agreement, and its undoing never does. Every step
+checks again that the change is still permitted.
 """
 
 from typing import Final
@@ -11,20 +12,25 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import DAY_MS, MILLISECONDS_MAX
+from ledger.access.care_relationships import named_categories
 from ledger.access.consents import copy_denials, denials
-from ledger.access.decision import Actor, is_suspended
+from ledger.access.decision import Actor, Target, decide, is_suspended
 from ledger.authority import (
     PRIVACY_OFFICER_KINDS,
+    is_data_controller,
     may_review,
     organization_of,
     treats_patients,
     was_suspended_since,
 )
 from ledger.identity import persons, recoveries
+from ledger.identity.links import person_of, record_recovery
 from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hospital
 from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner, owner_of
-from ledger.records.moves import check_join, check_movable
+from ledger.records.moves import check_movable
+from ledger.records.scopes import check_open
+from ledger.records.writers import ANY_CATEGORY
 from ledger.request import Request, is_blocked
 from ledger.schema.care import CaseEntry
 from ledger.schema.consent import APPOINTMENT
@@ -34,6 +40,7 @@ from ledger.schema.identity_change import (
     CHANGE_OPEN,
     IDENTITY_CHANGE,
     OBJECTION,
+    UNDOING,
     ChangeKind,
     IdentityApprove,
     IdentityCancel,
@@ -79,8 +86,8 @@ def propose_merge(request: Request, action: PatientMerge) -> None:
     if action.actor is None and persons.are_separated(request.state, *entry.patients[:2]):
         raise Rejected("identity.needs_person", "actor")
     if action.actor is None and not _holders(request.state, entry):
-        persons.merge(request, action.change, entry)
         entry = replace(entry, status="unconfirmed", due_ms=MILLISECONDS_MAX)
+        persons.merge(request, action.change, entry)
     _write(request, action.change, entry)
 
 
@@ -94,7 +101,7 @@ def propose_separation(request: Request, action: PatientSeparate) -> None:
 
 
 def propose_join(request: Request, action: PatientJoin) -> None:
-    """Proposes a join, which moves a hospital's records about a patient to the id on their card.
+    """Proposes a join, which links a hospital's id for a patient to the id on their card.
 
     `action.corrections` lists the staff who last edited the patient's name or birth date. It is
     stored for the privacy officer who decides on the join.
@@ -104,19 +111,45 @@ def propose_join(request: Request, action: PatientJoin) -> None:
     _write(request, action.change, replace(entry, corrections=action.corrections))
 
 
+def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
+    """Raises `Rejected` unless `actor` may, at block time `at_ms`, join their hospital's id
+    `patient` to `into`, the id on the same person's card."""
+    check_open(state, patient, (), "change")
+    check_open(state, into, (), "into")
+    persons.check_joinable(state, patient, into, at_ms)
+    # Deciding for an unknown author leaves only permissions that no provisional key signed.
+    categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
+    targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
+    if not persons.has_keys(state, into) or not any(
+        decide(state, actor, each, "TREAT", at_ms).permit for each in targets
+    ):
+        raise Rejected("patient.join_not_permitted", "into")
+
+
+def _check_responsible(request: Request, kind: ChangeKind, named: tuple[bytes, ...]) -> bool:
+    """Rejects an identity change of the patients `named` unless the sender's organization may
+    propose it. Returns True if the change undoes a join."""
+    state = request.state
+    if kind == "separation" and persons.is_joined_to(state, named[1], named[0]):
+        home = check_registered(state, named[1], "other").organization
+        if acting_for(state, home) is not None or not is_data_controller(request, home):
+            check_hospital(state, request.principal, named[1])
+        return True
+    # Once their hospital has separated two patients, other hospitals can move what they wrote.
+    is_move = kind == "separation" and persons.are_separated(state, *named)
+    if not (is_move and treats_patients(state, request.member)):
+        for patient in named[:1] if kind == "join" else named:
+            check_hospital(state, request.principal, patient)
+    return False
+
+
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
     """Checks that `actor` may propose an identity change of this `kind`, and returns a new entry to
     store under its id, `change`. If `actor` is None, the sending gateway is the proposer."""
     state, named, member = request.state, (owner_of(change), *other), request.member
-    # Once their hospital has separated two patients, other hospitals can move what they wrote.
-    is_move = kind == "separation" and persons.are_separated(state, *named)
-    if not (is_move and treats_patients(state, member)):
-        # A join, and the separation that undoes it, need only the hospital of the joined id.
-        is_undo = kind == "separation" and persons.joined_to(state, named[1]) == named[0]
-        for patient in named[:1] if kind == "join" else other if is_undo else named:
-            check_hospital(state, request.principal, patient)
+    undoes_join = _check_responsible(request, kind, named)
     if named[0] in other:
         raise Rejected("patient.same", "change")
     if actor != request.sender and not request.principal.gateway:
@@ -128,13 +161,19 @@ def _new(
         raise Rejected("identity.not_proposer", "actor")
     if IDENTITY_CHANGE.get(state, change) is not None:
         raise Rejected("identity.exists", "change")
-    merged = (each for patient in named for each in persons.same_person(state, patient))
+    merged = (each for patient in named for each in person_of(state, patient).merged(patient))
     patients, now_ms = tuple(dict.fromkeys((*named, *merged))), request.block.timestamp_ms
     for owner in (*patients, organization_owner(member)):
         CHANGE_HISTORY.put(state, owner, now_ms, change, entry=CaseEntry(change))
     proposer = Signer(actor or request.sender, now_ms)
     entry = IdentityChangeEntry(
-        kind, patients, member, proposer, "proposed", now_ms + DECISION_MS_MAX
+        kind,
+        patients,
+        member,
+        proposer,
+        "proposed",
+        now_ms + DECISION_MS_MAX,
+        undoes_join=undoes_join,
     )
     return _with_agreement(request, entry)
 
@@ -154,6 +193,7 @@ def approve(request: Request, action: IdentityApprove) -> None:
         entry = replace(
             entry, status="completed", due_ms=_due_ms(request), ended_ms=approver.signed_ms
         )
+        persons.confirm(request, entry)
     else:
         _check_grounds(request, entry)
         entry = _start(request, action.change, entry)
@@ -175,8 +215,14 @@ def _start(request: Request, change: bytes, entry: IdentityChangeEntry) -> Ident
     elif needs_wait := request.registered != entry.patients[0]:
         recoveries.set_keys(request, entry, provisional=True)
     if needs_wait:
-        return replace(entry, status="waiting", due_ms=_due_ms(request))
+        return _waiting(request, entry)
     return _finish(request, change, entry)
+
+
+def _waiting(request: Request, entry: IdentityChangeEntry) -> IdentityChangeEntry:
+    """Starts the time in which patients can object. A join keeps its deadline, and expires then."""
+    due_ms = entry.due_ms if entry.kind == "join" else _due_ms(request)
+    return replace(entry, status="waiting", due_ms=due_ms)
 
 
 def complete(request: Request, action: IdentityComplete) -> None:
@@ -200,31 +246,31 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
     match entry.kind:
         case "merge":
             persons.merge(request, change, entry)
+        case "separation" if entry.undoes_join:
+            persons.undo_join(request, entry.patients[1])
         case "separation":
             if entry.records:
                 copy_denials(request, patient, entry.patients[1])
-            _withdraw_unconfirmed(request, patient, entry.patients[1])
-            persons.separate(request, change, entry)
+            for merge in persons.separate(request, change, entry):
+                _withdraw_unconfirmed(request, merge)
         case "join":
-            copy_denials(request, patient, entry.patients[1])
             persons.join(request, change, entry)
         case "recovery":
             provisional = check_registered(request.state, patient, "change").provisional
             recoveries.set_keys(request, entry, provisional=provisional)
+            record_recovery(request, patient)
         case "first_keys":
             recoveries.confirm_keys(request, entry)
-            persons.share_records(request, patient, waited=entry.patients)
     return replace(entry, status="completed", due_ms=now_ms, ended_ms=now_ms)
 
 
-def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> None:
-    """Withdraws an admission feed's merge of two patients that no privacy officer has confirmed
-    yet. A separation has undone the merge, so there is nothing left to confirm."""
-    for link in persons.links_of(request.state, patient):
-        entry = IDENTITY_CHANGE.get(request.state, link.change)
-        if link.other == other and entry is not None and entry.status == "unconfirmed":
-            ended = replace(entry, status="withdrawn", ended_ms=request.block.timestamp_ms)
-            _write(request, link.change, ended)
+def _withdraw_unconfirmed(request: Request, merge: bytes) -> None:
+    """Withdraws an admission feed's merge if no privacy officer has confirmed it yet. A separation
+    has undone the merge, so there is nothing left to confirm."""
+    entry = IDENTITY_CHANGE.get(request.state, merge)
+    if entry is not None and entry.status == "unconfirmed":
+        ended = replace(entry, status="withdrawn", ended_ms=request.block.timestamp_ms)
+        _write(request, merge, ended)
 
 
 def cancel(request: Request, action: IdentityCancel) -> None:
@@ -323,7 +369,7 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
     if entry.status == "objected" and request.block.timestamp_ms < entry.due_ms:
         entry = replace(entry, status="proposed")
         if entry.approver is not None:
-            entry = replace(entry, status="waiting", due_ms=_due_ms(request))
+            entry = _waiting(request, entry)
     _write(request, action.change, entry)
 
 
@@ -333,7 +379,8 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
     state = request.state
     if was_suspended_since(state, entry.organization, entry.proposer.signed_ms):
         raise Rejected("identity.void", "change")
-    if entry.status != "waiting" and entry.due_ms <= request.block.timestamp_ms:
+    can_expire = entry.status != "waiting" or entry.kind == "join"
+    if can_expire and entry.due_ms <= request.block.timestamp_ms:
         raise Rejected("identity.expired", "change")
     for signer in filter(None, (entry.proposer, entry.approver)):
         _check_signer(request, entry, signer)
@@ -356,12 +403,17 @@ def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) 
             persons.check_separation(state, entry)
         case "join":
             actor = Actor(entry.proposer.principal, entry.organization)
-            check_join(state, actor, entry.patients[0], entry.patients[1], at_ms)
+            patient, card = entry.patients[:2]
+            check_join(state, actor, patient, card, at_ms)
+            # The proposer saw the holder of the old keys, and so did not vouch for the new ones.
+            if entry.proposer.signed_ms <= person_of(state, card).recovered_ms(card):
+                raise Rejected("identity.void", "change")
         case _:
             first = entry.kind == "first_keys"
             recoveries.check_keys(state, entry.patients[0], at_ms, first=first)
     # An id that was merged in since then has had no notice of this change.
-    if any(set(persons.same_person(state, each)) - set(entry.patients) for each in entry.patients):
+    merged = {one for each in entry.patients for one in person_of(state, each).merged(each)}
+    if not entry.undoes_join and not merged <= set(entry.patients):
         raise Rejected("identity.void", "change")
 
 
@@ -374,10 +426,13 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
         raise Rejected("identity.void", "change")
     if _has_set_keys(entry):
         return  # The new keys signed any denials, and must not be withdrawn because of them.
+    if entry.undoes_join:
+        return  # The card may belong to the wrong person.
     # Denying the hospital denies all its officers. Its staff can still propose to a regulator.
     needs_regulator = signer is entry.approver and staff.organization == entry.organization
     hospital = organization_owner(entry.organization)
-    for patient in entry.patients:
+    covering = (one for it in entry.patients[:2] for one in person_of(state, it).covering(it))
+    for patient in dict.fromkeys(covering):
         if denials(state, patient, signer.principal, now_ms):
             raise Rejected("identity.denied", "change")
         if needs_regulator and any(
@@ -409,9 +464,12 @@ def _has_set_keys(entry: IdentityChangeEntry) -> bool:
 def _holders(state: EntryReader, entry: IdentityChangeEntry) -> list[bytes]:
     """Returns the patient ids in an identity change that have keys, and so can agree or object.
 
-    The list is empty if the change gives a patient their first keys.
+    The list is empty if the change gives a patient their first keys or undoes a join. An id that is
+    merged with the card has no say in a join, because it gains nothing.
     """
-    ids = () if entry.kind == "first_keys" else entry.patients
+    ids = () if entry.kind == "first_keys" or entry.undoes_join else entry.patients
+    if entry.kind == "join":
+        ids = (ids[1], *person_of(state, ids[0]).merged(ids[0]))
     return [each for each in ids if persons.has_keys(state, each)]
 
 
@@ -443,4 +501,7 @@ def _write(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
         CHANGE_OPEN.put(state, hospital, before.due_ms, change, entry=None)
     if entry.ended_ms is None:
         CHANGE_OPEN.put(state, hospital, entry.due_ms, change, entry=CaseEntry(change))
+    if entry.undoes_join:
+        listed = CaseEntry(change) if entry.ended_ms is None else None
+        UNDOING.put(state, entry.patients[1], (before or entry).due_ms, change, entry=listed)
     IDENTITY_CHANGE.put(state, change, entry=entry)

@@ -1,98 +1,76 @@
-"""The effects of merging duplicate patients and separating mixed-up ones (invariant 17 of
-docs/ledger.md). `ledger.identity.changes` decides when they happen.
+"""The conditions and effects of merges, joins and separations (invariant 17 of docs/ledger.md).
 
-After a merge, each id keeps its records, consents and proxies, and denials apply to all merged ids.
-The ids become each other's proxies, so that the patient can read the records of all of them. Merges
-and separations both force new category keys.
+`ledger.identity.changes` decides when they happen, and `ledger.identity.links` what a link means.
+Each of them forces new category keys for the ids whose readers can change.
 """
-
-from typing import get_args
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.identity.proxies import check_registered, store_appointment
-from ledger.ids import organization_owner
+from chain.types import MILLISECONDS_MAX
+from ledger.identity.links import Person, add_link, person_of, remove_link
+from ledger.identity.proxies import check_registered
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
-from ledger.schema.consent import APPOINTMENT, AppointmentEntry
-from ledger.schema.fields import CATEGORIES_MAX, Permission
-from ledger.schema.identity_change import IDENTITY_CHANGE, IdentityChangeEntry
-from ledger.schema.person import LINKS_MAX, PATIENT_LINKS, LinkKind, PatientLink, PatientLinksEntry
-from ledger.schema.record import CATEGORY
-from ledger.state import EntryReader
+from ledger.schema.identity_change import UNDOING, IdentityChangeEntry
+from ledger.schema.person import JOINED_IDS_MAX, PERSON_IDS_MAX, LinkKind, PatientLink
+from ledger.schema.table import time_bytes
+from ledger.state import EntryReader, EntryScanner
 
 
 def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
     """Raises `Rejected` unless the merge that `entry` proposes is allowed. The first id in
     `entry.patients` is the duplicate, and the second is the id to keep."""
     patient, into = entry.patients[:2]
-    for each, field in ((patient, "change"), (into, "into")):
-        if survivor(state, each) != each:
+    one, other = person_of(state, patient), person_of(state, into)
+    for person, each, field in ((one, patient, "change"), (other, into, "into")):
+        if person.survivor(each) != each:
             raise Rejected("patient.merged_already", field)
-        check_not_joined(state, each, field)
     check_open(state, into, (), "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
     if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):
         raise Rejected("identity.unconfirmed", "change")
-    # Merging the two directly corrects a wrong separation. An indirect merge would hide that.
-    joined = same_person(state, into)
-    for each in same_person(state, patient):
-        for link in links_of(state, each):
-            corrected = each == patient and link.other == into
-            if link.kind == "separated" and link.other in joined and not corrected:
+    _check_not_separated(one, patient, other, into)
+    joins = one.join(patient), other.join(into)
+    if len({each.other for each in joins if each}) > 1:
+        raise Rejected("patient.joined", "into")
+    # The card would come to govern the other id, whose own keys have not signed the join.
+    gained = () if all(joins) or not any(joins) else other.ids if joins[0] else one.ids
+    if any(has_keys(state, each) for each in gained):
+        raise Rejected("patient.joined", "change" if joins[0] else "into")
+    _check_size(one, other, gained)
+
+
+def _check_not_separated(one: Person, patient: bytes, other: Person, into: bytes) -> None:
+    # Linking the two directly corrects a wrong separation. An indirect link would hide that.
+    for each in one.merged(patient):
+        for link in one.links(each, "separated"):
+            if link.other in other.merged(into) and (each, link.other) != (patient, into):
                 raise Rejected("patient.separated_already", "into")
 
 
+def _check_size(one: Person, other: Person, gained: tuple[bytes, ...]) -> None:
+    """Rejects a link that gives a person too many ids. It would put `gained` under a card."""
+    joined = {each for person in (one, other) for each in person.ids if person.join(each)}
+    if len({*one.ids, *other.ids}) > PERSON_IDS_MAX or len({*joined, *gained}) > JOINED_IDS_MAX:
+        raise Rejected("patient.too_many_links", "change")
+
+
 def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Applies the merge `entry`: merges the duplicate patient id, and any ids already merged into
-    the duplicate, into the id that stays in use."""
-    patient, into = entry.patients[:2]
-    # Earlier merges keep their own identity change, which an officer may still have to confirm.
-    earlier = [each for each in links_of(request.state, patient) if each.kind == "replaces"]
-    for each, cause in ((patient, change), *((link.other, link.change) for link in earlier)):
-        _link(request, each, into, "replaced-by", cause)
-        _link(request, into, each, "replaces", cause)
-    for link in earlier:
-        _unlink(request, patient, link.other)
-        _unlink(request, link.other, patient)
-    for each in same_person(request.state, into):
-        end_epochs(request, each, ())
-    share_records(request, into, waited=())
+    """Applies the merge `entry`. An unconfirmed merge carries no authority until `confirm`."""
+    link = _new_link(request, change, entry, "replaced-by")
+    if entry.status == "unconfirmed":
+        link = replace(link, from_ms=MILLISECONDS_MAX, settled_ms=MILLISECONDS_MAX)
+    add_link(request, entry.patients[0], link)
+    end_epochs(request, link.other, ())
 
 
-def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]) -> None:
-    """Lets a patient read the records under all of their merged ids with one set of keys.
-
-    To do so, it appoints the id that is still in use as a proxy of each duplicate id, and vice
-    versa. Only ids with final keys are appointed. If an id has no keys, and has records from others
-    than its hospital, the appointment for it starts after a waiting period. `waited` lists the ids
-    that skip this period because they have just completed one.
-    """
-    state, now_ms = request.state, request.block.timestamp_ms
-    used, *merged = same_person(state, patient)
-    for owner, proxy in [pair for each in merged for pair in ((each, used), (used, each))]:
-        entry = check_registered(state, proxy, "change")
-        if not entry.signing_keys or entry.provisional:
-            continue
-        # As with first keys, other authors' records about a keyless id need a waiting period.
-        waits = (
-            owner not in waited
-            and not has_keys(state, owner)
-            and _has_other_authors(request, owner)
-        )
-        from_ms = now_ms + (request.parameters.recovery_wait_ms if waits else 0)
-        appointed = AppointmentEntry(get_args(Permission), (), from_ms, None, False, now_ms, None)
-        store_appointment(request, owner, proxy, appointed)
-
-
-def _has_other_authors(request: Request, patient: bytes) -> bool:
-    """Returns True if anyone but the patient's hospital has a category key for the patient's
-    records, or if there are too many categories to check."""
-    home = organization_owner(check_registered(request.state, patient, "change").organization)
-    found = enumerate(request.state.scan(CATEGORY.prefix_for(patient), CATEGORY))
-    return any(not key.endswith(home) or at == CATEGORIES_MAX for at, (key, _) in found)
+def confirm(request: Request, entry: IdentityChangeEntry) -> None:
+    """Lets an admission feed's merge carry authority from the end of its waiting period."""
+    patient = entry.patients[0]
+    (link,) = person_of(request.state, patient).links(patient, "replaced-by")
+    add_link(request, patient, replace(link, from_ms=entry.due_ms, settled_ms=entry.due_ms))
 
 
 def has_keys(state: EntryReader, patient: bytes) -> bool:
@@ -100,109 +78,128 @@ def has_keys(state: EntryReader, patient: bytes) -> bool:
 
 
 def has_unconfirmed_merge(state: EntryReader, patient: bytes, at_ms: int) -> bool:
-    """Returns True if an admission feed merged another id into `patient` and that merge is not
+    """Returns True if an admission feed merged another id with `patient` and that merge is not
     final: it still needs a privacy officer's confirmation, or is in its waiting period."""
-    links = (each for each in links_of(state, patient) if each.kind == "replaces")
-    changes = (IDENTITY_CHANGE.get(state, each.change) for each in links)
-    return any(each is not None and at_ms < each.due_ms for each in changes)
+    person = person_of(state, patient)
+    links = (link for each in person.merged(patient) for link in person.links(each, "replaces"))
+    return any(at_ms < link.from_ms for link in links)
+
+
+def check_joinable(state: EntryReader, patient: bytes, into: bytes, at_ms: int) -> None:
+    """Raises `Rejected` if the links of `patient` or of the card `into` rule out their join."""
+    one, card = person_of(state, patient), person_of(state, into)
+    join = one.join(patient)
+    is_repeated = join is not None and join.other == into and one.has_lapsed(join)
+    if one.survivor(patient) != patient:
+        raise Rejected("patient.merged_already", "change")
+    if not is_repeated and card.survivor(into) != into:
+        raise Rejected("patient.merged_already", "into")
+    if not is_repeated and len(one.ids) > len(one.merged(patient)):
+        raise Rejected("patient.joined", "change")
+    if card.join(into) is not None:
+        raise Rejected("patient.joined", "into")
+    if has_unconfirmed_merge(state, patient, at_ms):
+        raise Rejected("identity.unconfirmed", "change")
+    _check_not_separated(one, patient, card, into)
+    _check_size(one, card, one.merged(patient))
+
+
+def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
+    """Applies the join `entry`, in place of any that has lapsed."""
+    undo_join(request, entry.patients[0])
+    add_link(request, entry.patients[0], _new_link(request, change, entry, "joined"))
+
+
+def undo_join(request: Request, patient: bytes) -> None:
+    """Removes the links to a card from `patient` and the ids merged with it, and retires their
+    keys. It stores no link, so no limit can prevent it."""
+    person = person_of(request.state, patient)
+    for each in person.merged(patient):
+        for link in person.links(each, "joined"):
+            remove_link(request, each, link.other)
+    end_epochs(request, patient, ())
+
+
+def is_joined_to(state: EntryReader, patient: bytes, card: bytes) -> bool:
+    """Returns True if `patient` is joined to `card`, or to an id that is merged with `card`."""
+    person = person_of(state, patient)
+    join = person.join(patient)
+    return join is not None and card in person.merged(join.other)
+
+
+def is_undo_proposed(state: EntryScanner, patient: bytes, at_ms: int) -> bool:
+    """Returns True if a proposal to undo the join of `patient` is open at `at_ms`."""
+    prefixes = map(UNDOING.prefix_for, person_of(state, patient).merged(patient))
+    return any(any(state.scan(each, UNDOING, each + time_bytes(at_ms + 1))) for each in prefixes)
 
 
 def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
     """Raises `Rejected` unless the two patients of the separation `entry` can be separated."""
     patient, other = entry.patients[:2]
-    if are_separated(state, patient, other) and not entry.records:
+    person = person_of(state, patient)
+    if entry.undoes_join:
+        if not is_joined_to(state, other, patient):
+            raise Rejected("patient.separated_already", "other")
+        if entry.records:
+            raise Rejected("patient.joined", "records")
+    elif are_separated(state, patient, other) and not entry.records:
         raise Rejected("patient.separated_already", "other")
-    if survivor(state, patient) == survivor(state, other) not in {patient, other}:
-        raise Rejected("patient.merged_already", "other")
-    if joined_to(state, other) != patient or survivor(state, other) != other:
-        check_not_joined(state, other, "other")
+    elif other in person.merged(patient):
+        if person.survivor(patient) not in {patient, other}:
+            raise Rejected("patient.merged_already", "other")
+    elif other in person.ids:
+        raise Rejected("patient.joined", "other")
 
 
-def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Applies the separation `entry` by recording that its two patients are different people,
-    whether they were merged or shared an id."""
-    first, second = entry.patients[:2]
-    for one, other in ((first, second), (second, first)):
-        _link(request, one, other, "separated", change)
-        end_epochs(request, one, ())
-
-
-def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Applies the join `entry` by linking the hospital's id for the patient to the id on their
-    card.
-
-    The card's id gets no link back, because that would give the hospital rights over its records.
-    """
-    patient, into = entry.patients[:2]
-    _link(request, patient, into, "joined", change)
-    _unlink(request, into, patient)  # An earlier join may have been undone.
-
-
-def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    """Returns the link from `patient` to the id on their card, or None if there was no join. If
-    `patient` was merged into another id, looks at that id's links instead."""
-    links = links_of(state, survivor(state, patient))
-    return next((each for each in links if each.kind == "joined"), None)
-
-
-def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
-    """Returns the id to which a join moves the records of `patient`, or None without a join."""
-    link = join_of(state, patient)
-    return None if link is None else link.other
-
-
-def check_not_joined(state: EntryReader, patient: bytes, field: str) -> None:
-    if join_of(state, patient) is not None:
-        raise Rejected("patient.joined", field)
-
-
-def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
-    """Returns the links that record the patient's merges, separations and joins."""
-    entry = PATIENT_LINKS.get(state, patient)
-    return () if entry is None else entry.links
-
-
-def survivor(state: EntryReader, patient: bytes) -> bytes:
-    """Returns the id that `patient` was merged into, or `patient` itself."""
-    links = links_of(state, patient)
-    return next((each.other for each in links if each.kind == "replaced-by"), patient)
-
-
-def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
-    """Returns `patient` and all ids merged with it. The id that is still in use comes first."""
-    used = survivor(state, patient)
-    return (used, *(each.other for each in links_of(state, used) if each.kind == "replaces"))
+def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> list[bytes]:
+    """Records that the two patients of the separation `entry` are different people. If they were
+    merged, the duplicate leaves with the ids that were merged into it. Returns the identity change
+    of the merge that this undoes, if there is one."""
+    patient, other = entry.patients[:2]
+    person, undone = person_of(request.state, patient), []
+    for each in (patient, other):
+        end_epochs(request, each, ())
+        for link in person.links(each, "replaced-by") if other in person.ids else ():
+            remove_link(request, each, link.other)
+            undone.append(link.change)
+    add_link(request, patient, _new_link(request, change, entry, "separated"))
+    return undone
 
 
 def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
     """Returns True if a hospital has recorded that these are different people."""
-    return any(each.other == other and each.kind == "separated" for each in links_of(state, one))
+    return any(each.other == other for each in person_of(state, one).links(one, "separated"))
 
 
-def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, change: bytes) -> None:
-    """Links `patient` to `other` as merged, joined or separated (`kind`) by the identity change
-    with the id `change`. Replaces any earlier link between them."""
-    _unlink(request, patient, other)
-    links = links_of(request.state, patient)
-    if len(links) == LINKS_MAX:
-        raise Rejected("patient.too_many_links", "change")
+def _new_link(
+    request: Request, change: bytes, entry: IdentityChangeEntry, kind: LinkKind
+) -> PatientLink:
+    """Returns the link from the first patient of an identity change to the second."""
+    patient, other = entry.patients[:2]
     hospital = check_registered(request.state, patient, "change").organization
-    added = PatientLink(other, kind, hospital, change, request.block.timestamp_ms)
-    _write(request, patient, [*links, added])
+    now_ms = request.block.timestamp_ms
+    settled_ms = now_ms + request.parameters.recovery_wait_ms
+    return PatientLink(other, kind, hospital, change, now_ms, now_ms, settled_ms)
 
 
-def _unlink(request: Request, patient: bytes, other: bytes) -> None:
-    """Removes any link from `patient` to the patient `other`. If the two were merged, also ends the
-    proxy appointment that let `other` read the records of `patient`."""
-    links = links_of(request.state, patient)
-    appointment = APPOINTMENT.get(request.state, patient, other)
-    was_merged = any(each.other == other and each.kind.startswith("replace") for each in links)
-    if was_merged and appointment is not None and appointment.revoked_ms is None:
-        ended = replace(appointment, revoked_ms=request.block.timestamp_ms)
-        APPOINTMENT.put(request.state, patient, other, entry=ended)
-    _write(request, patient, [each for each in links if each.other != other])
+def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
+    return person_of(state, patient).join(patient)
 
 
-def _write(request: Request, patient: bytes, links: list[PatientLink]) -> None:
-    entry = PatientLinksEntry(tuple(sorted(links, key=lambda each: each.other)))
-    PATIENT_LINKS.put(request.state, patient, entry=entry)
+def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
+    link = join_of(state, patient)
+    return None if link is None else link.other
+
+
+def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
+    person = person_of(state, patient)
+    return tuple(person.links(patient, "replaced-by", "replaces", "separated", "joined"))
+
+
+def survivor(state: EntryReader, patient: bytes) -> bytes:
+    """Returns the id that `patient` was merged into, or `patient` itself."""
+    return person_of(state, patient).survivor(patient)
+
+
+def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
+    return person_of(state, patient).merged(patient)

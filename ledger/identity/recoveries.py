@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.consents import revoke_permissions
 from ledger.identity import key_changes, persons
+from ledger.identity.links import person_of
 from ledger.identity.proxies import check_registered, revoke_proxies
 from ledger.records.scopes import check_open
 from ledger.request import Request
@@ -19,13 +20,15 @@ from ledger.state import EntryReader
 def check_keys(state: EntryReader, patient: bytes, at_ms: int, *, first: bool) -> None:
     """Raises `Rejected` unless the patient can get new keys: their first keys if `first` is true,
     and otherwise replacements for lost ones."""
-    persons.check_not_joined(state, patient, "change")
+    person = person_of(state, patient)
     if not first:
         if not persons.has_keys(state, patient):
             raise Rejected("patient.has_no_keys", "change")
-    elif any(persons.has_keys(state, each) for each in persons.same_person(state, patient)):
+    elif any(persons.has_keys(state, each) for each in person.merged(patient)):
         raise Rejected("patient.has_keys", "change")
-    elif persons.survivor(state, patient) != patient:
+    elif person.join(patient) is not None:
+        raise Rejected("patient.joined", "change")
+    elif person.survivor(patient) != patient:
         raise Rejected("patient.merged_already", "change")
     elif persons.has_unconfirmed_merge(state, patient, at_ms):
         raise Rejected("identity.unconfirmed", "change")

@@ -4,13 +4,11 @@ record requires reading it, which is logged as an access by the person who propo
 from collections.abc import Iterable
 
 from chain.errors import Rejected
-from ledger.access.care_relationships import named_categories
-from ledger.access.decision import Actor, Target, decide, is_restricted, target_of
+from ledger.access.decision import Actor, decide, is_restricted, target_of
 from ledger.identity import persons
 from ledger.ids import owner_of
 from ledger.records.legal_holds import is_held
-from ledger.records.scopes import check_open, is_record_erased, set_tombstone
-from ledger.records.writers import ANY_CATEGORY
+from ledger.records.scopes import is_record_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TombstoneEntry
 from ledger.schema.consent import ACCESS, AccessedContent
@@ -35,32 +33,6 @@ def check_movable(
             raise Rejected("scope.erased", field)
         if not decision.permit:
             raise Rejected("record.not_readable", field)
-
-
-def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
-    """Raises `Rejected` unless `actor` may, at block time `at_ms`, move their hospital's records
-    from the id `patient` to `into`, the id on the same person's card from another hospital."""
-    for each, field in ((patient, "change"), (into, "into")):
-        check_open(state, each, (), field)
-        if persons.survivor(state, each) != each:
-            raise Rejected("patient.merged_already", field)
-    # Someone else can repeat a join, in case its proposer may no longer read what remains.
-    if persons.joined_to(state, patient) != into:
-        persons.check_not_joined(state, patient, "change")
-    # Deciding for an unknown author leaves only permissions that no provisional key signed.
-    categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
-    targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
-    if not persons.has_keys(state, into) or not any(
-        decide(state, actor, each, "TREAT", at_ms).permit for each in targets
-    ):
-        raise Rejected("patient.join_not_permitted", "into")
-    for each in persons.same_person(state, patient):
-        if persons.has_keys(state, each):
-            raise Rejected("patient.join_has_keys", "change")
-        if is_held(state, each, None):
-            raise Rejected("erasure.on_hold", "change")
-    if persons.has_unconfirmed_merge(state, patient, at_ms):
-        raise Rejected("identity.unconfirmed", "change")
 
 
 def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:

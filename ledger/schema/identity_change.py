@@ -35,9 +35,9 @@ Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
 
 
 class PatientJoin(Record, frozen=True, tag="patient.join"):
-    """Proposes a join: the hospital's records about a patient without keys move to `into`, the id
-    on that person's card. The proposer, `actor`, must be allowed to read the records of `into`
-    for treatment.
+    """Proposes a join, which links the hospital's id for a patient to `into`, the id on that
+    person's card. The proposer, `actor`, must be allowed to read the records of `into` for
+    treatment. The card must agree, and so must the hospital's id if it has keys.
 
     Sender: the gateway of the patient's hospital, after it has compared both ids' details.
     """
@@ -91,7 +91,7 @@ class IdentityComplete(Record, frozen=True, tag="identity.complete"):
 
     During the waiting period, an affected patient can send this action to agree to the change. Once
     all affected patients who have keys agree, an approved change takes effect early, unless it sets
-    a patient's first keys.
+    a patient's first keys. A join never takes effect without that agreement.
 
     Sender: the patient's hospital, or an affected patient.
     """
@@ -129,6 +129,7 @@ class IdentityChangeEntry(Record, frozen=True):
       time until which the patients cannot get first keys
     - `objected_by`: the patient who objected, in person or through a guardian
     - `withdrawal`: the first person who asked to withdraw provisional keys, which takes two people
+    - `undoes_join`: whether a separation undoes the join of the second id to the first
     """
 
     kind: ChangeKind
@@ -147,6 +148,7 @@ class IdentityChangeEntry(Record, frozen=True):
     ended_ms: Milliseconds | None = None
     withdrawal: Signer | None = None
     corrections: Corrections = ()
+    undoes_join: bool = False
 
 
 IDENTITY_CHANGE: Final = Table("identity-change/", IdentityChangeEntry, binary("change"))
@@ -161,5 +163,9 @@ CHANGE_OPEN: Final = Table(
     "identity-open/", CaseEntry, binary("hospital") + uint64("deadline") + binary("change")
 )
 """Each hospital's identity changes that have not ended, in the order they are due."""
+UNDOING: Final = Table(
+    "identity-undoing/", CaseEntry, binary("patient") + uint64("deadline") + binary("change")
+)
+"""The open proposals to undo the join of each id, in the order they expire."""
 OBJECTION: Final = Table("identity-objection/", CaseEntry, binary("patient") + text("kind"))
 """Each patient's objection to a kind of identity change, until it is overruled."""

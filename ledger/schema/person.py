@@ -36,7 +36,7 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
     read them for treatment. If records move, the patient's denials are copied to `other`. A further
     separation of the same two patients can move more records, and any hospital that wrote some can
     propose it. If `other` was joined to the patient, the hospital of `other` can undo the join this
-    way.
+    way, without records. If it has left with no successor, any data controller can.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
@@ -68,27 +68,37 @@ PersonAction: TypeAlias = PatientMerge | PatientSeparate | RecordMove
 
 LINKS_MAX: Final = 16
 """The maximum number of other ids to which merges, separations and joins can link one patient."""
+PERSON_IDS_MAX: Final = LINKS_MAX + 1
+"""The maximum number of ids that merges and joins can combine into one person."""
+JOINED_IDS_MAX: Final = 12
+"""How many of a person's ids can be joined. The rest are reserved for the card's hospital."""
 
-LinkKind = Literal["replaced-by", "replaces", "separated", "joined"]
-"""How two patient ids are related. The first two values come from FHIR's Patient.link. Only the id
-whose records move has a `joined` link."""
+LinkKind = Literal["replaced-by", "replaces", "separated", "joined", "joins"]
+"""How two patient ids are related. The first two values come from FHIR's Patient.link. A hospital's
+id has a `joined` link to the id on the patient's card, which has a `joins` link back."""
 
 
 class PatientLink(Record, frozen=True):
-    """A patient's merge, separation or join with `other`, made by the identity change `change`."""
+    """A patient's merge, separation or join with `other`, made by the identity change `change`.
+
+    The link carries authority from `from_ms` on, and its waiting period ends at `settled_ms`.
+    """
 
     other: PrincipalId
     kind: LinkKind
     organization: MemberId
     change: CaseId
     linked_ms: Milliseconds
+    from_ms: Milliseconds
+    settled_ms: Milliseconds
 
 
 class PatientLinksEntry(Record, frozen=True):
-    """A patient's links, sorted by the other patient's id. A patient who was
-    merged into another has one `replaced-by` link and no `replaces` links."""
+    """A patient's direct links, sorted by the other patient's id. At most one is `replaced-by`.
+    `recovered_ms` is the time of the patient's latest key recovery, or 0."""
 
     links: Annotated[tuple[PatientLink, ...], Meta(max_length=LINKS_MAX)]
+    recovered_ms: Milliseconds
 
 
 class MovedEntry(Record, frozen=True):
