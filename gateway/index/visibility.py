@@ -549,8 +549,8 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
             yield action.record
         elif isinstance(action, ErasureApprove):
             erasure = patient_queries.erasure(state, action.erasure)
-            if erasure is not None and erasure.record is not None:
-                yield erasure.record
+            if erasure is not None:
+                yield from erasure.records
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:

@@ -30,6 +30,7 @@ from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
 from ledger.records import careplans
+from ledger.records.scopes import scope_of
 from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
 
@@ -100,7 +101,8 @@ def to_response_resource(store: ResourceStore, opened: Opened) -> Resource:
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
         ledger = decoded(store.chain.state)
-        return with_links(resource, links_of(ledger, owner_of(opened.record)))
+        links = links_of(ledger, owner_of(opened.record))
+        return with_links(resource, (it for it in links if not scope_of(ledger, it.other).erased))
     if resource["resourceType"] != "CarePlan":
         return resource
     if (found := _proposal(store, opened, resource)) is None:

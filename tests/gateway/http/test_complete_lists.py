@@ -238,6 +238,7 @@ async def test_erasing_a_merged_duplicate_leaves_the_rest_of_the_record(harness:
     for path in (f"/AllergyIntolerance?patient={new}", f"/{new}/$everything", f"/{new}/$summary"):
         reply = await harness.a.get(path)
         assert allergy.partition("/")[2] in str(reply.resources), (path, reply.body)
+    assert "link" not in (await harness.a.get(f"/{new}")).document
 
 
 async def test_a_search_asks_for_all_patients_keys_at_once(
