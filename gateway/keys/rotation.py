@@ -2,7 +2,7 @@
 
 A reader who loses access can still decrypt existing records, but not those written afterward.
 
-A rotation is triggered by a revocation, a denial, the end of an emergency, a patient merge or
+A rotation is triggered by a revocation, a denial, the end of an emergency, a merge, a join or a
 separation (`KeyRotator.consume`), or a consent expiry (`gateway.keys.expiry`). Every write also
 checks its key first (`KeyRotator.ready`), so confidentiality does not depend on how quickly
 `consume` runs. All of these call `rotate`, which is idempotent because it derives from the current
@@ -54,6 +54,7 @@ from gateway.keys.splitting import usable_custodians
 from gateway.keys.vault import Vault
 from ledger import queries
 from ledger.actions import Action
+from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke, ProxyAppoint, ProxyRevoke
@@ -104,23 +105,27 @@ class KeyRotator(BlockConsumer):
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the category keys of the patients whose readers lost access in `block`, and
         schedules further rotations for when their remaining consents expire."""
-        relinked = await self._chain.in_thread(lambda: self._relinked(block))
-        patients = (*_patients(block.actions), *relinked)
+        patients, ended = await self._chain.in_thread(lambda: self._affected(block))
         names = [name for each in patients for name in await self._own_keys(each)]
         await self.rotate(names)
         await self.expiry.watch(names)
-        # Skip key grants: there is one for every access, and they never end an epoch.
-        ending = [
-            each for each in block.actions if not isinstance(each.action, KeyGrant | ShareGrant)
-        ]
-        for patient in (*_patients(ending), *relinked):
+        for patient in ended:
             await self._seal_to_patient(await self._own_keys(patient))
 
-    def _relinked(self, block: FollowedBlock) -> list[bytes]:
-        """Returns the patients affected by the merges and separations that `block` proposes or
-        advances."""
-        changes = changes_in(decoded(self._chain.state), block).values()
-        return [it for each in changes if each.signing_key is None for it in each.patients]
+    def _affected(self, block: FollowedBlock) -> tuple[list[bytes], list[bytes]]:
+        """Returns the patient IDs whose readers or links `block` changes, and those among them
+        whose epochs it may end."""
+        # Skip key grants: there is one for every access, and they never end an epoch.
+        ending = [it for it in block.actions if not isinstance(it.action, KeyGrant | ShareGrant)]
+        with self._chain.snapshot() as state:
+            changes = changes_in(state, block).values()
+            relinked = [it for each in changes if each.signing_key is None for it in each.patients]
+            ended = dict.fromkeys(
+                covered
+                for each in (*_patients(ending), *relinked)
+                for covered in person_of(state, each).covered(each)
+            )
+        return list(dict.fromkeys((*_patients(block.actions), *ended))), list(ended)
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
         """Rotates those of the category keys `names` that are not sealed to the patient who owns

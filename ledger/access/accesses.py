@@ -15,6 +15,7 @@ from ledger.access.decision import (
     author_right,
     blocking_reason,
     deciding,
+    is_patient,
     is_proxy,
     open_emergency,
     permits,
@@ -22,7 +23,8 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
-from ledger.identity.proxies import check_end, check_registered, require_patient
+from ledger.identity.links import person_of
+from ledger.identity.proxies import check_end, check_registered, require_governor
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
@@ -100,7 +102,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
     if entry is None:
         raise Rejected("access.unknown", "request")
     patient = owner_of(action.request)
-    require_patient(request, patient, "consent", entry.categories, "request")
+    require_governor(request, patient, "consent", entry.categories, "request")
     if entry.effect is not None:
         raise Rejected("access.decided_already", "request")
     if (action.effect == "permit") != (action.consent is not None):
@@ -125,7 +127,8 @@ def _check_cited_consent(
     granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
-    if owner_of(consent) != patient or not _permits_now(request, granted):
+    governors = person_of(request.state, patient).governors(patient, request.block.timestamp_ms)
+    if owner_of(consent) not in governors or not _permits_now(request, granted):
         raise Rejected("access.consent_mismatch", "consent")
     if grantee_of(consent) == organization_owner(entry.organization):
         return
@@ -264,7 +267,7 @@ def basis_permits(  # noqa: PLR0911 - one visible match
         return False
     match claim.basis:
         case "patient":
-            return actor.organization is None and actor.principal == target.patient
+            return actor.organization is None and is_patient(state, actor, target, at_ms)
         case "proxy":
             return actor.organization is None and is_proxy(state, actor, target, at_ms)
         case _ if actor.organization is None:
@@ -355,7 +358,7 @@ def dispute(request: Request, action: AccessDispute) -> None:
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
-    require_patient(request, patient, "consent", None, "access")
+    require_governor(request, patient, "consent", None, "access")
     if DISPUTE.get(request.state, action.access) is not None:
         raise Rejected("access.disputed_already", "access")
     now_ms = request.block.timestamp_ms

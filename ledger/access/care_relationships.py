@@ -13,7 +13,7 @@ from typing import Final, get_args
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide, is_suspended, latest_emergencies
 from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import derived_categories, emergency_summary, grantee_of, organization_owner
 from ledger.records.scopes import scope_of
 from ledger.schema.care import EMERGENCY
@@ -90,7 +90,7 @@ def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[by
     all the rest: built-in ones, and those named by a consent, revocation, erasure or emergency."""
     named = set(derived_categories(patient).values())
     named.update(each.category for each in scope_of(state, patient).categories)
-    for each in same_person(state, patient):
+    for each in person_of(state, patient).covering(patient):
         for consent in _consents(state, actor, each):
             named.update(consent.categories)
     assert actor.organization is not None, "a staff member must belong to an organization"
@@ -107,7 +107,7 @@ def _record_times(
     then 0 and the start and end of each such period. Block time `at_ms` replaces a later end.
     """
     yield None
-    for each in same_person(state, patient):
+    for each in person_of(state, patient).covering(patient):
         for period in filter(None, (it.data_period for it in _consents(state, actor, each))):
             yield from (0, period.start_ms, min(period.end_ms, at_ms))
 

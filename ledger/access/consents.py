@@ -11,15 +11,17 @@ from chain.errors import Rejected
 from ledger.access.decision import covers_category, is_app, specificity
 from ledger.access.revocation import end_consent
 from ledger.identity.key_changes import is_granted, write_key_grant
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
+from ledger.identity.persons import has_keys
 from ledger.identity.proxies import (
     bind_permission,
     check_end,
     check_provisional_limit,
     check_start,
+    require_governor,
     require_patient,
 )
-from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, counterparts, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -41,8 +43,8 @@ ENDED_MAX: Final = 64
 """The maximum number of earlier permissions that a new denial revokes. This is enough for all of
 them unless the consortium raises its limit on active consents per grantee."""
 COPIED_CONSENTS_MAX: Final = 80
-"""The maximum number of active consents that are searched for denials to copy when a separation or
-join moves a patient's records. If the patient has more, the identity change is rejected."""
+"""The maximum number of active consents that are searched for denials to copy when a separation
+moves a patient's records. If the patient has more, the identity change is rejected."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
@@ -78,17 +80,45 @@ def grant(request: Request, action: ConsentGrant) -> None:
         _check_not_denied(request, action, entry, organization)
     CONSENT.put(request.state, action.consent, entry=entry)
     if action.effect == "deny":
-        now_ms, listed = request.block.timestamp_ms, _listed(request.state, patient, grantee)
-        for each in [it for it in listed if _covers(entry, listed[it], now_ms)][:ENDED_MAX]:
-            end_consent(request, each, listed[each])
+        for each, permission in _superseded(request, action.consent, entry)[:ENDED_MAX]:
+            end_consent(request, each, permission)
     _list(request, action.consent)
     for index, key in enumerate(action.standing):
         _grant_key(request, action, key, organization, f"standing[{index}]")
     if action.effect == "deny":
         end_epochs(request, patient, action.categories)
-        for other in same_person(request.state, patient):
-            if other != patient:
-                end_epochs(request, other, ())
+
+
+def _superseded(
+    request: Request, consent: bytes, denial: ConsentEntry
+) -> list[tuple[bytes, ConsentEntry]]:
+    """Returns (id, entry) for the permissions that a new denial covers and its owner may revoke."""
+    state, now_ms, owner = request.state, request.block.timestamp_ms, owner_of(consent)
+    return [
+        (each, entry)
+        for patient in person_of(state, owner).merged(owner)
+        if owner in revokers(state, patient, now_ms)
+        for each, entry in _listed(state, patient, grantee_of(consent)).items()
+        if _covers(_translated(denial, owner, patient), entry, now_ms)
+    ]
+
+
+def revokers(state: EntryReader, patient: bytes, at_ms: int) -> tuple[bytes, ...]:
+    """Returns the ids that may revoke the consents of `patient`, itself first.
+
+    Only a card revokes its own consents, because they cross its joins. It cannot revoke those of a
+    second card, because a denial by either wins.
+    """
+    person = person_of(state, patient)
+    if len(person.ids) == 1 or person.links(patient, "joins"):
+        return (patient,)
+    merged = person.merged(patient)
+    has_card = any(has_keys(state, each) for each in merged)
+    return tuple(it for it in person.governors(patient, at_ms) if it in merged or not has_card)
+
+
+def _translated(entry: ConsentEntry, patient: bytes, other: bytes) -> ConsentEntry:
+    return replace(entry, categories=counterparts(entry.categories, patient, other))
 
 
 def _check_not_denied(
@@ -98,11 +128,13 @@ def _check_not_denied(
     it. A key cannot be limited to what remains, so any overlap rules out standing keys."""
     state, now_ms, grantee = request.state, request.block.timestamp_ms, grantee_of(action.consent)
     grantees = (grantee,) if is_app(state, grantee) else dict.fromkeys((grantee, organization))
-    for patient, denied in product(same_person(state, owner_of(action.consent)), grantees):
+    owner = owner_of(action.consent)
+    for patient, denied in product(person_of(state, owner).covering(owner), grantees):
+        permission = _translated(entry, owner, patient)
         for each in _listed(state, patient, denied).values():
             if each.is_own_denial and (
-                _covers(each, entry, now_ms)
-                or (action.standing and _overlap(patient, each, entry, now_ms))
+                _covers(each, permission, now_ms)
+                or (action.standing and _overlap(patient, each, permission, now_ms))
             ):
                 raise Rejected("proxy.patient_denied", "consent")
 
@@ -116,12 +148,11 @@ def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> l
 def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
     """Copies the denials of `patient` to the patient id `other`, to which records are being moved.
 
-    Records move when mixed-up patients are separated or two ids are joined. A moved record gets a
-    new category and time, so the copies apply to all categories and times.
+    A moved record gets a new category and time, so the copies apply to all categories and times.
     """
     listed = (
         consent
-        for each in same_person(request.state, patient)
+        for each in person_of(request.state, patient).covering(patient)
         if each != other
         for _, entry in request.state.scan(ACTIVE_CONSENTS.prefix_for(each), ACTIVE_CONSENTS)
         for consent in entry.consents
@@ -209,7 +240,8 @@ def overriding(
         return
     denied = grantee_of(consent)
     rank = specificity(denial, clinician=OWNER.get(state, denied) is None)
-    for patient in same_person(state, owner_of(consent)):
+    owner = owner_of(consent)
+    for patient in person_of(state, owner).merged(owner):
         prefix = ACTIVE_CONSENTS.key(patient, b"")
         for grantee in (key.removeprefix(prefix) for key, _ in state.scan(prefix)):
             organization = _organization_of(state, grantee)
@@ -218,7 +250,7 @@ def overriding(
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
                 yields = denial.is_own_denial and entry.mandate is not None
                 wins = entry.effect == "permit" and is_narrower and not yields
-                if wins and _overlap(patient, denial, entry, at_ms):
+                if wins and _overlap(patient, _translated(denial, owner, patient), entry, at_ms):
                     yield each
 
 
@@ -261,7 +293,8 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
     if entry is None:
         raise Rejected("consent.unknown", "consent")
     patient = owner_of(action.consent)
-    mandate = require_patient(request, patient, "consent", entry.categories, "consent")
+    allowed = revokers(request.state, patient, request.block.timestamp_ms)
+    mandate = require_governor(request, patient, "consent", entry.categories, "consent", allowed)
     if mandate is not None and entry.is_own_denial:
         raise Rejected("proxy.patient_denied", "consent")
     if entry.revoked_ms is not None:

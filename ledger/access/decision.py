@@ -18,8 +18,8 @@ from typing import Final, Literal
 from chain.codec import Record, Value
 from chain.types import PrincipalKind
 from ledger.authority import treats_patients
-from ledger.identity.persons import same_person
-from ledger.identity.proxies import covers, is_active
+from ledger.identity.links import Person, person_of
+from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import (
     counterpart,
     grantee_of,
@@ -30,7 +30,7 @@ from ledger.ids import (
 from ledger.queries import parameters_in
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
-from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS, SUSPENSION
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
@@ -230,9 +230,17 @@ def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | N
         return "scope.erased"
     if target.record is not None and is_record_erased(state, target.record):
         return "scope.erased"
-    if actor.organization is None and not keys_cover(state, target):
+    if actor.organization is None and _is_provisional(state, actor, target):
         return "identity.provisional"
     return None
+
+
+def _is_provisional(state: EntryReader, actor: Actor, target: Target) -> bool:
+    """Returns True if only provisional keys, which do not cover `target`, could let a patient or
+    proxy read it."""
+    return not keys_cover(state, target) and (
+        actor.principal == target.patient or len(person_of(state, target.patient).ids) == 1
+    )
 
 
 def keys_cover(state: EntryReader, target: Target) -> bool:
@@ -278,16 +286,26 @@ def is_suspended(state: EntryReader, actor: Actor) -> bool:
     return SUSPENSION.get(state, owner) is not None
 
 
+def is_patient(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
+    """Returns True if `actor` is, at block time `at_ms`, an id that governs `target`."""
+    patient = target.patient
+    return actor.principal == patient or (
+        actor.principal in person_of(state, patient).governors(patient, at_ms, target.author)
+    )
+
+
 def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
     """Returns True if `actor` is, at block time `at_ms`, a proxy who may read `target`."""
-    entry = APPOINTMENT.get(state, target.patient, actor.principal)
-    return (
-        entry is not None and is_active(entry, at_ms) and covers(entry, "read", (target.category,))
+    found = appointments_over(state, target.patient, actor.principal, at_ms, target.author)
+    return any(
+        covers(entry, "read", (target.category,))
+        for governor, entry in found
+        if governor != target.patient or keys_cover(state, target)
     )
 
 
 def _decide_for_person(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> Decision:
-    if actor.principal == target.patient:
+    if is_patient(state, actor, target, at_ms):
         return Decision(True, "patient", None, "patient", ())
     if is_proxy(state, actor, target, at_ms):
         return Decision(True, "proxy", None, "proxy", ())
@@ -298,21 +316,24 @@ def applicable_consents(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> tuple[Considered, ...]:
     """Returns the active consents that apply when `actor` reads the records in `target`, sorted by
-    most specific, then denials, then id. Includes denials made under the patient's merged ids."""
+    most specific, then denials, then id. Includes those of linked ids, as far as they reach."""
     assert actor.organization is not None, "only an organization's staff can use a consent"
     found: list[Considered] = []
     by_proxies: list[Considered] = []
     patient_denies = False
+    person = person_of(state, target.patient)
     grantees = [(actor.principal, True)]
     if not is_app(state, actor.principal):
         grantees.append((organization_owner(actor.organization), False))
-    for patient, (grantee, clinician) in product(same_person(state, target.patient), grantees):
+    for patient, (grantee, clinician) in product(person.covering(target.patient), grantees):
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
             applies = entry.effect == "deny" or (
-                patient == target.patient and keys_cover(state, target)
+                keys_cover(state, target)
+                if patient == target.patient
+                else patient in person.governors(target.patient, at_ms, target.author)
             )
             if applies and entry.is_active(at_ms) and _fits(entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)
@@ -325,7 +346,17 @@ def applicable_consents(
     # and `deciding` depend on that.
     found.sort(key=lambda each: (each.effect == "permit", each.consent))
     found.sort(key=lambda each: each.specificity, reverse=True)
-    return tuple(found)
+    return tuple(found) if len(person.ids) == 1 else _strictest(person, target.patient, found)
+
+
+def _strictest(person: Person, patient: bytes, found: list[Considered]) -> tuple[Considered, ...]:
+    """Weighs the sorted consents `found` on each side of a join separately. If only one side
+    denies, returns that side's consents, so that no permission overrides the other's denial."""
+    merged = person.merged(patient)
+    own = [each for each in found if owner_of(each.consent) in merged]
+    cards = [each for each in found if owner_of(each.consent) not in merged]
+    denying = [side for side in (own, cards) if side and not permits(side)]
+    return tuple(denying[0] if len(denying) == 1 else found)
 
 
 def covers_category(
@@ -342,7 +373,7 @@ def covers_category(
 def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose) -> bool:
     """Returns True if the consent `entry` covers reading `target` for `purpose`.
 
-    `patient` gave the consent. It is the id that `target` belongs to, or an id merged with it.
+    `patient` gave the consent. It is the id that `target` belongs to, or an id linked to it.
     """
     category = target.category
     if patient != target.patient and category not in entry.categories:
@@ -457,8 +488,8 @@ def latest_emergencies(
     state: EntryReader, patient: bytes, member: str
 ) -> Iterator[tuple[bytes, EmergencyEntry]]:
     """Yields (id, entry) of the latest emergency that `member` opened for `patient`, and likewise
-    for each id merged with `patient`."""
-    for each in dict.fromkeys((patient, *same_person(state, patient))):
+    for each id that covers `patient`."""
+    for each in person_of(state, patient).covering(patient):
         if latest := EMERGENCY_LATEST.get(state, each, organization_owner(member)):
             entry = EMERGENCY.get(state, latest.case)
             assert entry is not None, "an indexed emergency is missing from the state"
@@ -467,6 +498,6 @@ def latest_emergencies(
 
 def emergency_covers(case: bytes, entry: EmergencyEntry, target: Target, at_ms: int) -> bool:
     """Returns True if the emergency `entry`, whose id is `case`, is open at `at_ms` and includes
-    the category of `target`. It may have been opened under a merged id of the patient."""
+    the category of `target`. It may have been opened under a linked id of the patient."""
     category = counterpart(target.category, target.patient, owner_of(case))
     return entry.opened_ms <= at_ms < entry.ends_ms and category in entry.categories

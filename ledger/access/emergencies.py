@@ -14,12 +14,10 @@ from ledger.authority import (
     sender_suspended,
     treats_patients,
 )
-from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_registered
 from ledger.ids import (
     OWNER_BYTES,
     TIME_BYTES,
-    counterpart,
     emergency_summary,
     organization_owner,
     owner_of,
@@ -170,12 +168,7 @@ def close(request: Request, action: EmergencyClose) -> None:
             raise Rejected("emergency.closed_too_many", "emergency")
     closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
     _write(request, action.emergency, closed)
-    _end_epochs(request, owner_of(action.emergency), entry)
-
-
-def _end_epochs(request: Request, patient: bytes, entry: EmergencyEntry) -> None:
-    for each in same_person(request.state, patient):
-        end_epochs(request, each, tuple(counterpart(it, patient, each) for it in entry.categories))
+    end_epochs(request, owner_of(action.emergency), entry.categories)
 
 
 def review(request: Request, action: EmergencyReview) -> None:
@@ -199,7 +192,7 @@ def review(request: Request, action: EmergencyReview) -> None:
     _index_unreviewed(request, action.emergency, entry, None)
     keep_note(request, owner_of(action.emergency), action.note)
     if entry.closed_by is None:
-        _end_epochs(request, owner_of(action.emergency), entry)
+        end_epochs(request, owner_of(action.emergency), entry.categories)
 
 
 def _read(request: Request, emergency: bytes) -> EmergencyEntry:

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from chain.types import PrincipalKind
 from ledger.notes import keep_note
-from ledger.records.scopes import end_epochs
+from ledger.records.scopes import end_epochs, end_epochs_of_id
 from ledger.request import Request
+from ledger.schema.person import PERSON_IDS_MAX
 from ledger.schema.record import KEY_GRANT, KeyGrantEntry
 from ledger.schema.recovery import (
     HELD_KEYS,
@@ -19,7 +20,7 @@ from ledger.schema.recovery import (
 )
 from ledger.state import EntryReader
 
-WEIGHT: Final = 3 + HELD_PATIENTS_MAX
+WEIGHT: Final = 2 + PERSON_IDS_MAX + HELD_PATIENTS_MAX
 """The maximum number of state writes that recording a person's key change can cause."""
 
 
@@ -33,7 +34,7 @@ def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
     held = HELD_KEYS.get(request.state, person)
     if held is not None:
         for patient in held.patients:
-            end_epochs(request, patient, ())
+            end_epochs_of_id(request, patient, ())
         HELD_KEYS.put(request.state, person, entry=None)
 
 
@@ -44,7 +45,7 @@ def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
     others = [] if held is None else [each for each in held.patients if each != patient]
     if len(others) == HELD_PATIENTS_MAX:
         # The list must be bounded to bound a key change's weight. Ending epochs frees a slot.
-        end_epochs(request, others.pop(0), ())
+        end_epochs_of_id(request, others.pop(0), ())
     HELD_KEYS.put(request.state, proxy, entry=HeldKeysEntry((*others, patient)))
 
 

@@ -5,13 +5,16 @@ What a proxy sets up ends with that appointment. Permissions are shortened or re
 so everything that follows consents sees them end. Other entries keep a `Mandate` for `has_ended`.
 """
 
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.access.revocation import end_consent
+from ledger.identity.links import person_of
 from ledger.identity.principals import check_new
+from ledger.ids import counterparts
 from ledger.records.scopes import end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -31,12 +34,13 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import Categories, Mandate, Permission
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS, PrincipalEntry, ValidKey
+from ledger.schema.person import PERSON_IDS_MAX
 from ledger.state import EntryReader
 
 PROVISIONAL_GRANTS_MAX: Final = 32
 """The maximum number of consents and proxies that a patient can add while their first keys are
 provisional. The limit lets a single action revoke all of them if those keys are withdrawn."""
-END_WEIGHT: Final = 3 + 2 * ACTIVE_CONSENTS_MAX
+END_WEIGHT: Final = 2 + PERSON_IDS_MAX + 2 * ACTIVE_CONSENTS_MAX
 """The maximum number of state writes that ending an appointment can cause."""
 
 
@@ -62,14 +66,8 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         entry = replace(entry, number=earlier.number + 1)
         if earlier.revoked_ms is None:
             end_appointment(request, request.sender, action.proxy, earlier)
-    store_appointment(request, request.sender, action.proxy, entry)
-
-
-def store_appointment(
-    request: Request, patient: bytes, proxy: bytes, entry: AppointmentEntry
-) -> None:
-    APPOINTMENT.put(request.state, patient, proxy, entry=entry)
-    PROXY_FOR.put(request.state, proxy, patient, entry=ProxyForEntry(patient))
+    APPOINTMENT.put(request.state, request.sender, action.proxy, entry=entry)
+    PROXY_FOR.put(request.state, action.proxy, request.sender, entry=ProxyForEntry(request.sender))
 
 
 def check_provisional_limit(request: Request, patient: bytes, field: str) -> None:
@@ -207,6 +205,44 @@ def require_patient(
     if not covers(entry, permission, categories):
         raise Rejected("proxy.beyond_scope", field)
     return Mandate(patient, request.sender, entry.number)
+
+
+def require_governor(
+    request: Request,
+    patient: bytes,
+    permission: Permission,
+    categories: Categories | None,
+    field: str,
+    governors: Sequence[bytes] | None = None,
+) -> Mandate | None:
+    """Like `require_patient`, but also accepts an id that governs `patient`, and its proxies.
+
+    `governors` narrows those ids, and starts with `patient`. This is only for responding to what
+    exists under `patient`. A new decision is signed under the signer's own id, to end with a link.
+    """
+    state, now_ms = request.state, request.block.timestamp_ms
+    governors = governors or person_of(state, patient).governors(patient, now_ms)
+    if request.sender in governors:
+        return require_patient(request, request.sender, permission, categories, field)
+    errors = []
+    for each in [it for it in governors if APPOINTMENT.get(state, it, request.sender)] or [patient]:
+        translated = categories and counterparts(categories, patient, each)
+        try:
+            return require_patient(request, each, permission, translated, field)
+        except Rejected as error:
+            errors.append(error)
+    raise errors[0]
+
+
+def appointments_over(
+    state: EntryReader, patient: bytes, proxy: bytes, at_ms: int, author: bytes | None = None
+) -> Iterator[tuple[bytes, AppointmentEntry]]:
+    """Yields (governor, appointment) for each active appointment of `proxy` by an id that governs
+    `patient`, or the records of `author` about them. Categories are translated to `patient`."""
+    for each in person_of(state, patient).governors(patient, at_ms, author):
+        entry = APPOINTMENT.get(state, each, proxy)
+        if entry is not None and is_active(entry, at_ms):
+            yield each, replace(entry, categories=counterparts(entry.categories, each, patient))
 
 
 def is_active(entry: AppointmentEntry, at_ms: int) -> bool:

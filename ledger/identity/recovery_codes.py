@@ -122,18 +122,16 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The patient has no keys, so there is nothing to recover.",
             "Set up their first keys with medlock patient activate.",
         ),
-        "patient.join_has_keys": Explanation(
-            "Both patient ids have keys. After a join, one id's keys would open no records.",
-            "Keep both records. If the first keys are still provisional, take them back first.",
-        ),
         "patient.join_not_permitted": Explanation(
             "The card's owner does not permit the proposer to read for treatment, or their first "
             "keys are still provisional.",
             "Ask the patient for access, and propose the join once they have permitted it.",
         ),
         "patient.joined": Explanation(
-            "This patient id was joined to the id on the patient's card, and is no longer used.",
-            "Use the id on the card, or undo the join with medlock patient separate.",
+            "This change conflicts with a join. A joined id belongs to one card, gets no first "
+            "keys, and cannot be merged with an id whose keys have not signed that join.",
+            "Use the card. To undo the join, separate the card's id from the joined id, without "
+            "records.",
         ),
         "patient.merge_loses_keys": Explanation(
             (

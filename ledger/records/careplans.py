@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.identity.proxies import check_registered, has_ended, require_patient
+from ledger.identity.proxies import check_registered, has_ended, require_governor
 from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
@@ -91,7 +91,7 @@ def respond(request: Request, action: CarePlanRespond) -> None:
     """Records the patient's response to a care plan's current version, replacing an earlier one."""
     entry = _current(request, action.plan)
     patient = owner_of(action.plan)
-    mandate = require_patient(request, patient, "care", None, "plan")
+    mandate = require_governor(request, patient, "care", None, "plan")
     if action.version != entry.version:
         raise Rejected("careplan.version_out_of_order", "version")
     if mandate is not None and entry.answer == "decline" and entry.mandate is None:
@@ -112,7 +112,7 @@ def report_goal(request: Request, action: GoalReport) -> None:
     """Adds a progress report to a plan that the patient has accepted."""
     entry = _current(request, action.plan)
     if request.organization != entry.organization or request.principal.kind != "clinician":
-        require_patient(request, owner_of(action.plan), "care", None, "plan")
+        require_governor(request, owner_of(action.plan), "care", None, "plan")
     else:
         _check_reader(request, owner_of(action.plan))
     if entry.answer != "accept":

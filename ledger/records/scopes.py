@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.identity.links import person_of
 from ledger.identity.rekeying import rekeyings
+from ledger.ids import counterparts
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
@@ -95,7 +97,14 @@ def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) 
 
 
 def end_epochs(request: Request, patient: bytes, categories: Categories) -> None:
-    """Forces new keys for the patient's future records in `categories` (all, if it is empty)."""
+    """Forces new keys for future records in `categories` (all, if it is empty), under every id that
+    a decision of `patient` can reach."""
+    for each in person_of(request.state, patient).covered(patient):
+        end_epochs_of_id(request, each, counterparts(categories, patient, each))
+
+
+def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -> None:
+    """Forces new keys for future records in `categories` (all, if it is empty) under one id."""
     now_ms = request.block.timestamp_ms
     scope = scope_of(request.state, patient)
     if not categories:
