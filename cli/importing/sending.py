@@ -28,9 +28,9 @@ RESOURCES_MAX: Final = 450
 BYTES_MAX: Final = 1 << 20
 """The maximum number of bytes in a transaction. One resource, or one cycle of references, may
 exceed this."""
-SHARED_BYTES_MAX: Final = 150_000
-"""The maximum number of bytes in a transaction with several patients. Up to this size, the
-encrypted records are sent inline, so the other nodes need not fetch each one."""
+SHARED_BYTES_MAX: Final = 200_000
+"""The maximum number of encrypted bytes in a transaction with several patients. Up to this size,
+the records are sent inline, so the other nodes need not fetch each one."""
 CONCURRENT_REQUESTS: Final = 4
 KEY_BYTES: Final = 32
 _REJECTED: Final = (400, 403, 404, 405, 409, 410, 412, 413, 422)
@@ -43,8 +43,14 @@ _MAY_PASS: Final = frozenset(
 _KNOWN: Final = "patient.other_id"
 _ENTRY: Final = re.compile(r"Bundle\.entry\[(\d+)\](?:\.resource)?\.?(.*)")
 _NEXT_OWNERS: Final = """
-SELECT owner, count(*), sum(size), max(type = 'Patient') FROM resource
+SELECT owner, count(*), sum(sealed_size(size)), max(type = 'Patient') FROM resource
     WHERE state = 'new' AND owner > ? GROUP BY owner ORDER BY owner LIMIT ?
+"""
+# A visit is worth storing without its place, so references to the place keep only their display.
+# The organization's own resources would publish that display, so they have to fail instead.
+_OMIT: Final = """
+UPDATE resource SET size = 0 WHERE name = ?1 AND NOT EXISTS
+    (SELECT 1 FROM link JOIN resource s ON s.name = source WHERE target = ?1 AND s.owner = '')
 """
 Cycles = list[list[Row]]
 """Groups of resources that must be written together. Each comes after the groups it refers to."""
@@ -207,6 +213,8 @@ class Sender:
         if code == "resource.unknown" and not row.size:
             self._finish(row, "deleted")
             return
+        if code == "record.not_public" and row.type in {"Location", "Slot"}:
+            self._spool.run(_OMIT, row.name)
         rows = [row] if is_erased else cycle
         failed: Iterator[tuple[Row, InvalidMessage]] = ((each, problem) for each in rows)
         if code == "patient.erased" or any(each.name == row.owner for each in rows):

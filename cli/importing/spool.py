@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 from urllib.parse import unquote
 
 import apsw
@@ -21,6 +21,7 @@ import apsw
 from chain.errors import InvalidMessage
 from cli.importing.files import Item, data_files, items
 from client.bundle import objects_at
+from client.crypto.content import sealed_size
 from client.fhir_json import Number, Value, compact
 from gateway.fhir.bundles import Resource
 from gateway.fhir.definitions import resource_definition
@@ -31,9 +32,10 @@ from gateway.fhir.names import CATEGORY
 from gateway.fhir.ownership import (
     PRIVATE,
     PUBLIC,
-    REVEALING_TYPES,
     SHAREABLE_TYPES,
+    describes_person,
     has_tag,
+    is_facility,
     is_revealing,
     mentions,
     subjects,
@@ -81,12 +83,15 @@ UPDATE resource AS r SET owner = (SELECT min(t.owner) FROM link JOIN resource t 
 """
 _REFERRERS: Final = "FROM link JOIN resource s ON s.name = source WHERE target = r.name"
 # The gateway gives a resource to its referrer's patient only if both are in one transaction. A link
-# back to the referrer makes them a cycle, which is never split.
+# back to the referrer makes them a cycle, which is never split. A Location that the organization's
+# own resources refer to is no patient's.
 _FOLLOW_REFERRERS: Final = f"""
 INSERT OR IGNORE INTO link SELECT name, '', '', (SELECT source {_REFERRERS} AND s.owner NOT NULL
         ORDER BY s.type = 'Provenance', s.rowid LIMIT 1), 0
     FROM resource r WHERE owner IS NULL AND is_adoptable
-    AND (SELECT min(s.owner) = max(s.owner) {_REFERRERS});
+    AND (SELECT min(s.owner) = max(s.owner) {_REFERRERS})
+    AND NOT (type = 'Location'
+        AND EXISTS (SELECT 1 {_REFERRERS} AND s.owner IS NULL AND NOT s.is_adoptable));
 UPDATE resource AS r SET owner = (SELECT t.owner FROM link JOIN resource t ON t.name = target
     WHERE source = r.name AND text = '') WHERE owner IS NULL
 """
@@ -137,6 +142,9 @@ class Spool:
             self._db = apsw.Connection(file.name)
             self._db.pragma("cipher", "chacha20")
             self._db.pragma("key", "raw:" + os.urandom(32).hex())
+            self._db.create_scalar_function(
+                "sealed_size", lambda *it: sealed_size(cast("int", it[0]))
+            )
             self.run("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
             self.run("PRAGMA cache_size = -16384; BEGIN;" + _SCHEMA)
 
@@ -257,9 +265,7 @@ class Spool:
     def _put(self, name: str, place: str, state: str, resource: Resource | None) -> None:
         kind, body = name.partition("/")[0], compact(resource) if resource else b""
         is_shareable = kind in SHAREABLE_TYPES
-        is_adoptable = not is_shareable or (
-            kind in REVEALING_TYPES and not has_tag(resource or {}, PUBLIC)
-        )
+        is_adoptable = not is_shareable or _may_be_private(resource or {})
         owner = name if kind == "Patient" or not resource else None
         row = (name, kind, place, state, owner, is_shareable, is_adoptable, len(body))
         self.run(_PUT, *row, name, body, name)
@@ -325,8 +331,8 @@ class Spool:
 
     def resource(self, row: Row) -> Resource:
         """Loads the resource that `row` describes, with the ids that the import has assigned to it
-        and its references. A Device or Medication is tagged `private` if it must belong to one
-        patient, or `public` if every member may read it."""
+        and its references. One that may describe a patient is tagged `private`, unless the import
+        shows that every member may read it."""
         ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
         resource: Resource = _DECODER.decode(body.decode())
         links = {text: found for text, *found in self.run(_LINKS, row.name)}
@@ -338,20 +344,28 @@ class Spool:
                 holder["display"] = display
             elif target and (key == "reference" or type_of(target) == "Binary"):
                 holder[key] = target
-        if "" in links and row.type in REVEALING_TYPES:
+        if "" in links and row.type in SHAREABLE_TYPES:
             resource = _tagged(resource, PRIVATE)
-        elif row.owner == ORGANIZATION and self._is_public(row, resource):
-            resource = _tagged(resource, PUBLIC)
+        elif row.owner == ORGANIZATION and is_revealing(resource) and not has_tag(resource, PUBLIC):
+            resource = _tagged(resource, PUBLIC if self._is_public(row, resource) else PRIVATE)
         return resource | {"id": row.name.partition("/")[2]}
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
-        """Returns whether `resource` is a Device or Medication that every member may read. It is if
-        the imported records of several patients, or of none, refer to it. If none do, it must not
-        be tagged `private`, and all input must be readable, or its patient could be missed."""
-        if not is_revealing(resource):
+        """Returns whether `resource` is a Device or Medication that several patients use, or an
+        entry of a drug catalog: a coded Medication that no patient uses. For the latter, all input
+        must be readable, or its patient could be missed."""
+        if describes_person(resource) or has_tag(resource, PRIVATE):
             return False
         ((first, last),) = self.run(_USERS, row.name)
-        return first != last or not (first or self._is_incomplete or has_tag(resource, PRIVATE))
+        is_coded = row.type == "Medication" and any(objects_at(resource, ("code.coding",)))
+        return first != last or (is_coded and not first and not self._is_incomplete)
+
+
+def _may_be_private(resource: Resource) -> bool:
+    """Returns whether `resource`, of a type that an organization can own, belongs to a patient if
+    only that patient's resources refer to it."""
+    is_unknown_place = resource.get("resourceType") == "Location" and not is_facility(resource)
+    return (is_unknown_place or is_revealing(resource)) and not has_tag(resource, PUBLIC)
 
 
 def _pointers(resource: Resource) -> Iterator[tuple[Resource, str]]:

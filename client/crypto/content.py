@@ -3,8 +3,8 @@
 Each version has a new data encryption key (DEK), wrapped under the category key. The content is
 split into AES-256-GCM chunks with a counter and a last-chunk flag, so that truncated, reordered and
 repeated chunks are detected (the STREAM construction: Hoang, Reyhanitabar, Rogaway, Vizár, 2015).
-The content ID is the associated data. The plaintext is padded to hide its size (Padmé: Nikitin et
-al., "Reducing Metadata Leakage from Encrypted Files and Communication with PURBs", 2019).
+The content ID is the associated data. The plaintext is padded to hide its size. Readers accept any
+number of zeros, so `padded_size` can change without changing the format.
 
     attachment = header ‖ chunk …         header = canonical ContentHeader, of fixed length
     plaintext  = length (8 bytes, big-endian) ‖ content ‖ zeros
@@ -34,7 +34,8 @@ from client.redacted import Redacted
 DEK_BYTES: Final = 32
 CHUNK_BYTES: Final = 1 << 16
 """The plaintext bytes per encrypted chunk. The last chunk may be shorter, but not empty."""
-PADDED_BYTES_MIN: Final = 256
+PADDED_BYTES_MIN: Final = 2 << 10
+POWER_OF_TWO_BYTES_MAX: Final = 64 << 10
 CONTENT_BYTES_MAX: Final = 1 << 30
 
 _TAG_BYTES: Final = 16
@@ -106,9 +107,14 @@ def content_id_of(key: CategoryKey, chain_id: str, record: bytes, version: int) 
 
 
 def padded_size(size: int) -> int:
-    """Returns the size to which content of `size` bytes is padded to hide its exact length. The
-    padding scheme, Padmé, leaks O(log log size) bits and adds at most 12% above 256 bytes."""
-    size = max(size, PADDED_BYTES_MIN)
+    """Returns the size to which content of `size` bytes is padded to hide its exact length.
+
+    A few bytes can tell a positive result from a negative one, so small content is padded to a
+    power of two. Larger content grows by at most 3.2%, using Padmé (Nikitin et al., "Reducing
+    Metadata Leakage from Encrypted Files and Communication with PURBs", 2019).
+    """
+    if size <= POWER_OF_TWO_BYTES_MAX:
+        return max(1 << (size - 1).bit_length(), PADDED_BYTES_MIN)
     exponent = size.bit_length() - 1
     mask = (1 << (exponent - exponent.bit_length())) - 1
     return (size + mask) & ~mask
@@ -248,7 +254,7 @@ class ContentOpener:
         if self._cipher is None or len(self._buffer) <= _TAG_BYTES:
             raise _tampered("content.cut", "the attachment is truncated")
         rest = self._open_chunk(len(self._buffer), last=True)
-        if self._length is None or self._plain_bytes != padded_size(_LENGTH_BYTES + self._length):
+        if self._length is None or self._plain_bytes < _LENGTH_BYTES + self._length:
             raise _tampered("content.wrong_padding", "the content does not have its declared size")
         return rest
 
@@ -287,7 +293,7 @@ class ContentOpener:
             self._length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
         first = max(_LENGTH_BYTES - start, 0)
         end = min(max(_LENGTH_BYTES + self._length - start, 0), len(plain))
-        if any(plain[max(end, first) :]):
+        if not plain.endswith(bytes(len(plain) - end)):
             raise _tampered("content.wrong_padding", "the padding is not all zeros")
         return plain[first:end]
 

@@ -33,6 +33,7 @@ RECIPIENTS_MAX: Final = 32
 _KEY_BYTES: Final = 32
 _NONCE_BYTES: Final = 12
 _LENGTH_BYTES: Final = 4
+_ATTACHMENT_BYTES_MAX: Final = 256 << 10
 
 
 class _NoteContext(Record, frozen=True):
@@ -56,10 +57,10 @@ class Note(Record, frozen=True):
 
     suite: Literal[1]
     seals: Annotated[tuple[SealedKey, ...], Meta(min_length=1, max_length=RECIPIENTS_MAX)]
-    text: Annotated[bytes, Meta(min_length=_NONCE_BYTES, max_length=2 * NOTE_BYTES_MAX)]
+    text: Annotated[bytes, Meta(min_length=_NONCE_BYTES, max_length=_ATTACHMENT_BYTES_MAX)]
 
 
-NOTE: Final = Codec[Note](Note, name="note", bytes_max=256 * 1_024)
+NOTE: Final = Codec[Note](Note, name="note", bytes_max=_ATTACHMENT_BYTES_MAX)
 _NOTE_CONTEXT: Final = Codec[_NoteContext](_NoteContext, name="note_place", bytes_max=512)
 _SEAL_CONTEXT: Final = Codec[_SealContext](_SealContext, name="seal_place", bytes_max=512)
 
@@ -125,11 +126,10 @@ def open_note(
 
 def _unpad(plain: bytes) -> str:
     """Strips the padding from a decrypted note. Raises `ValueError` if it is invalid."""
-    length = int.from_bytes(plain[:_LENGTH_BYTES], "big")
-    raw = plain[_LENGTH_BYTES : _LENGTH_BYTES + length]
-    if len(raw) != length or len(plain) != padded_size(_LENGTH_BYTES + length):
+    end = _LENGTH_BYTES + int.from_bytes(plain[:_LENGTH_BYTES], "big")
+    if len(plain) < end or any(plain[end:]):
         raise ValueError("invalid padding")
-    return raw.decode()
+    return plain[_LENGTH_BYTES:end].decode()
 
 
 def _info(context: _NoteContext, recipient: bytes) -> bytes:

@@ -76,8 +76,11 @@ can belong to an organization only if it is tagged `public`."""
 _PERSON_TYPES: Final = frozenset({"Patient", "Person", "RelatedPerson"})
 PUBLIC: Final = "public"
 PRIVATE: Final = "private"
-"""The tag that assigns a Device or Medication to the patient whose resources refer to it. Without
-the tag, one that is created with PUT is assumed to serve several patients."""
+"""The tag that assigns a resource of a shareable type to the patient whose resources refer to it.
+Without the tag, one that is created with PUT is assumed to serve several patients."""
+_PRIVATE_PLACES: Final = ("PTRES", "ACC", "WORK", "SCHOOL", "ho", "264362003")
+"""The codes for a patient's residence, accident site, workplace and school (v3 RoleCode), a house
+(`Location.physicalType`) and a home (SNOMED CT)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -372,7 +375,10 @@ class Ownership:
         wanting = {
             index
             for index in self._open()
-            if _type(self._written[index]) not in SHAREABLE_TYPES - REVEALING_TYPES
+            if (
+                _type(self._written[index]) not in SHAREABLE_TYPES
+                or is_revealing(self._written[index].resource or {})
+            )
             and not _is_shared(self._written[index])
             and not self._evidence[index].unclear
         }
@@ -394,7 +400,7 @@ class Ownership:
         """Picks an owner for the bundle entry at `index`, which names no patient. The first choice
         is `only`, the bundle's patient if it has exactly one. The second is the organization, if it
         may own resources of this type. A PUT or conditional create of such a type skips the first
-        choice, unless it is a Device or Medication tagged `private`."""
+        choice, unless it is tagged `private`."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -423,13 +429,21 @@ class Ownership:
             raise several_patients(here) if evidence.binding else _no_patient(here)
         if is_update and person == OwnOrganization() and (others or evidence.unclear):
             raise _owner_changed(here)
-        resource = self._written[index].resource or {}
         if person == OwnOrganization():
-            self._check_names_nobody(resource, here)
+            self._check_shareable(self._written[index], is_update=is_update)
+
+    def _check_shareable(self, entry: Entry, *, is_update: bool) -> None:
+        """Raises `FhirProblem` (400) unless every member may read the resource in `entry`."""
+        resource, here = entry.resource or {}, entry.resource_expression
+        self._check_names_nobody(resource, here)
+        for path, text in entry.references:
+            # The id of a patient's record starts with their pseudonym.
+            if isinstance(self._owner(self._locate(text, entry)), NewPatient | KnownPatient):
+                raise _no_patient(f"{here}.{path}")
         # An import tags a resource PRIVATE if one patient uses it, but it may already be public.
-        is_public = has_tag(resource, PUBLIC) or (is_update and has_tag(resource, PRIVATE))
-        if person == OwnOrganization() and is_revealing(resource) and not is_public:
-            cause = "every member could read this Device or Medication, which names no patient"
+        stays_public = is_update and has_tag(resource, PRIVATE) and not describes_person(resource)
+        if is_revealing(resource) and not (has_tag(resource, PUBLIC) or stays_public):
+            cause = "every member could read this resource, which may describe one patient"
             fix = f"send it with its patient's resources, or add the meta.tag {CATEGORY}|{PUBLIC}"
             raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
 
@@ -513,10 +527,45 @@ def _is_local(mention: Resource) -> bool:
 
 
 def is_revealing(resource: Resource) -> bool:
-    """Returns whether `resource` is or contains a Device or Medication. Even without naming a
-    patient, those can reveal something about one."""
-    parts = (resource, *_contained(resource))
-    return any(each.get("resourceType") in REVEALING_TYPES for each in parts)
+    """Returns whether `resource` can reveal something about a patient without referring to one, so
+    that an organization can own it only if it is tagged `public`."""
+    kinds = {str(each.get("resourceType")) for each in (resource, *_contained(resource))}
+    return bool(kinds & REVEALING_TYPES) or has_tag(resource, PRIVATE) or describes_person(resource)
+
+
+def describes_person(resource: Resource) -> bool:
+    """Returns whether `resource` is or contains what may be someone's home, or a comment on their
+    booking. Unlike a drug, these stay personal even if several patients refer to them."""
+    for each in (resource, *_contained(resource)):
+        match each:
+            case {"resourceType": "Location"} if _may_be_home(each):
+                return True
+            case {"resourceType": "Slot", "status": "busy" | "busy-tentative", "comment": _}:
+                return True
+    return False
+
+
+def is_facility(location: Resource) -> bool:
+    """Returns whether a Location says that an organization runs it, that it is part of another
+    Location, or that it stands for a kind of place."""
+    return "managingOrganization" in location or "partOf" in location or _is_generic(location)
+
+
+def _is_generic(location: Resource) -> bool:
+    return location.get("mode") == "kind" and not _has_contact_details(location)
+
+
+def _has_contact_details(location: Resource) -> bool:
+    return any(each in location for each in ("address", "position", "telecom"))
+
+
+def _may_be_home(location: Resource) -> bool:
+    codings = objects_at(location, ("type.coding", "physicalType.coding"))
+    if any(each.get("code") in _PRIVATE_PLACES for _, each in codings):
+        return not _is_generic(location)
+    if any(each.get("use") == "home" for _, each in objects_at(location, ("address", "telecom"))):
+        return True
+    return _has_contact_details(location) and not is_facility(location)
 
 
 def has_tag(resource: Resource, code: str) -> bool:
@@ -531,7 +580,7 @@ def _is_shared(entry: Entry) -> bool:
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     findable = request.if_none_exist is not None or request.method == "PUT"
-    is_private = has_tag(entry.resource or {}, PRIVATE) and _type(entry) in REVEALING_TYPES
+    is_private = has_tag(entry.resource or {}, PRIVATE)
     return findable and _type(entry) in SHAREABLE_TYPES and not is_private
 
 

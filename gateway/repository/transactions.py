@@ -202,7 +202,7 @@ class Transaction:
         destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
         room = min(limits.actions_max, limits.attachments_max) // 4
         is_small = not moving and len(self.changes) + len(self._requests) <= room
-        size = sum(len(each.content) for each in self.changes)
+        size = sum(sealed_size(len(each.content)) for each in self.changes)
         if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
             steps = [each.step for each in self.changes]
             self._step_aside(await self._context.in_thread(partial(changed_topics, steps)))
@@ -292,8 +292,8 @@ class Transaction:
         return await self._context.in_thread(cited)
 
     def _compared_by_size(self, update: _Change, stored: RecordEntry) -> _Change:
-        """Sets `may_be_unchanged` if `update` is as long as the `stored` version. A caller without
-        a read scope may compare only what they wrote themselves."""
+        """Sets `may_be_unchanged` if `update` has the padded size of the `stored` version. A caller
+        without a read scope may compare only what they wrote themselves."""
         chain, caller = self._store.chain, self._context.caller
         may_compare = (
             caller.may("r", update.step.type) or stored.actor == caller.requester.principal

@@ -63,8 +63,8 @@ def test_same_seed_gives_the_same_key_in_both_languages(devices: Devices) -> Non
     assert open_sealed(bytes.fromhex(sealed), key, b"info") == b"back"
 
 
-def test_padding_matches_python(devices: Devices) -> None:
-    sizes = [2**bits + more for bits in range(33) for more in (-1, 0, 1, 77)]
+def test_padding_of_notes_matches_python(devices: Devices) -> None:
+    sizes = [2**bits + more for bits in range(16) for more in (-1, 0, 1, 77)]
     assert run(devices.open(None), "return given.map(lib.paddedSize)", sizes) == list(
         map(padded_size, sizes)
     )

@@ -60,9 +60,9 @@ def test_decrypts_any_number_of_chunks_and_rejects_modifications(
     assert opened(page, sealed.attachment, bytes(32)) == UNREADABLE
     assert opened(page, sealed.attachment, sealed.key_commitment, version=1) == UNREADABLE
     author = DishonestAuthor(ID, KEY, random_bytes)
-    for plain in (bytes(256), bytes(255) + b"\1", bytes(300), b"\xff" * 256):
+    for plain in (bytes(256), bytes(255) + b"\1", bytes(8), bytes(7), b"\xff" * 256):
         outcome = opened(page, author.seals(plain), author.data_key.commitment)
-        assert (outcome == UNREADABLE) == (plain != bytes(256))
+        assert (outcome == UNREADABLE) == (plain not in {bytes(256), bytes(8)})
 
 
 def test_record_uses_everyday_words_and_downloads_with_exact_decimals(patient: Patient) -> None:

@@ -48,7 +48,7 @@ def failure(
 
 
 @pytest.mark.parametrize(
-    "size", [0, 1, 247, 248, 249, 5_000, CHUNK_BYTES - 8, CHUNK_BYTES, CHUNK_BYTES * 3 + 17]
+    "size", [0, 1, 2_039, 2_040, 2_041, 5_000, CHUNK_BYTES - 8, CHUNK_BYTES, CHUNK_BYTES * 3 + 17]
 )
 def test_round_trip(size: int, key: CategoryKey, content_id: ContentId, rng: Random) -> None:
     content = rng(size)
@@ -179,16 +179,17 @@ def test_sizes_are_padded(key: CategoryKey, content_id: ContentId, rng: Random) 
     sizes = {
         len(seal_content(b"x" * n, content_id, key, rng).attachment) for n in range(3_000, 3_050)
     }
-    assert len(sizes) <= 2
+    assert len(sizes) == 1
     assert padded_size(0) == padded_size(PADDED_BYTES_MIN) == PADDED_BYTES_MIN
-    assert [padded_size(n) for n in (257, 1_000, 1_000_000)] == [272, 1_024, 1_015_808]
+    expected = {257: 2_048, 2_049: 4_096, 32_769: 65_536, 65_537: 67_584, 1_000_000: 1_015_808}
+    assert {size: padded_size(size) for size in expected} == expected
 
 
 @settings(max_examples=300)
 @given(st.integers(0, 1 << 30))
-def test_padding_adds_at_most_12_percent_and_is_monotonic(size: int) -> None:
+def test_padding_is_bounded_and_monotonic(size: int) -> None:
     padded = padded_size(size)
-    assert size <= padded <= max(size * 1.12, PADDED_BYTES_MIN)
+    assert size <= padded <= max(size * (2 if size <= 65_536 else 1.032), PADDED_BYTES_MIN)
     assert padded_size(padded) == padded
     assert padded_size(size + 1) >= padded
 
@@ -197,18 +198,18 @@ def test_padding_adds_at_most_12_percent_and_is_monotonic(size: int) -> None:
     "plain",
     [
         (7).to_bytes(8, "big") + b"content" + b"\1" + bytes(240),
-        (7).to_bytes(8, "big") + b"content",
-        (7).to_bytes(8, "big") + b"content" + bytes(1_000),
+        (8).to_bytes(8, "big") + b"content",
         (500).to_bytes(8, "big") + bytes(248),
         (2**64 - 1).to_bytes(8, "big") + bytes(248),
         b"short",
     ],
 )
-def test_rejects_noncanonical_padding(
+def test_accepts_any_number_of_zeros_and_no_other_padding(
     plain: bytes, key: CategoryKey, content_id: ContentId, rng: Random
 ) -> None:
     author = DishonestAuthor(content_id, key, rng)
-    assert author.opens((7).to_bytes(8, "big") + b"content" + bytes(241)) == b"content"
+    for zeros in (0, 1, 241, 5_000):
+        assert author.opens((7).to_bytes(8, "big") + b"content" + bytes(zeros)) == b"content"
     with pytest.raises(Tampered) as caught:
         author.opens(plain)
     assert caught.value.code == "content.wrong_padding"

@@ -1,10 +1,10 @@
 /** Opens the content of one record version, as in `client/crypto/content.py`. */
 
 import { blake2b } from "@noble/hashes/blake2.js";
-import { bigEndian, concat, fromBigEndian, fromHex, hex, utf8 } from "./bytes.js";
+import { bigEndian, concat, fromHex, hex, utf8 } from "./bytes.js";
 import { decode, encode } from "./codec.js";
 import { aesGcm, decrypt } from "./crypto.js";
-import { paddedSize } from "./notes.js";
+import { unpad } from "./notes.js";
 import { Problem } from "./problems.js";
 /** @import {Bytes} from "./bytes.js" */
 
@@ -48,11 +48,11 @@ export async function openContent(attachment, id, categoryKey) {
       await aesGcm("decrypt", key, nonce, attachment.subarray(start, end), bound).catch(refuse),
     );
   }
-  const plain = concat(...chunks);
-  const end = LENGTH_BYTES + fromBigEndian(plain.subarray(0, LENGTH_BYTES));
-  if (plain.length !== paddedSize(end) || plain.subarray(end).some(Boolean))
-    refuse(new SyntaxError("wrong padding"));
-  return plain.subarray(LENGTH_BYTES, end);
+  try {
+    return unpad(concat(...chunks), LENGTH_BYTES);
+  } catch (cause) {
+    return refuse(cause);
+  }
 }
 
 /** @param {Bytes} sealed @param {ContentId} id @param {Bytes} categoryKey */

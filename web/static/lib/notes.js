@@ -7,18 +7,22 @@ import { openOurs, sealToEach } from "./hpke.js";
 import { attachmentHash } from "./ownership.js";
 import { Problem } from "./problems.js";
 import { keyring } from "./wallet.js";
+/** @import {Bytes} from "./bytes.js" */
 /** @import {Recipient} from "./hpke.js" */
 /** @import {Session} from "./session.js" */
 
 const NOTE_BYTES_MAX = 16384;
 const LENGTH_BYTES = 4;
 
-/** Padmé, as in `client/crypto/content.py`. @param {number} size */
-export function paddedSize(size) {
-  const least = Math.max(size, 256);
-  const exponent = least.toString(2).length - 1;
-  const step = 2 ** (exponent - exponent.toString(2).length);
-  return Math.ceil(least / step) * step;
+/** Returns a note's padded size, as in `client/crypto/content.py`. @param {number} size */
+export const paddedSize = (size) => Math.max(2 ** (size - 1).toString(2).length, 2048);
+
+/** Strips the length prefix and the zeros. @param {Bytes} plain @param {number} prefixBytes */
+export function unpad(plain, prefixBytes) {
+  const end = prefixBytes + fromBigEndian(plain.subarray(0, prefixBytes));
+  if (plain.length < end || plain.subarray(end).some(Boolean))
+    throw new SyntaxError("wrong padding");
+  return plain.subarray(prefixBytes, end);
 }
 
 /** @param {Session} session @param {string} patient */
@@ -57,10 +61,7 @@ export async function openNote(session, hash, patient) {
     const secret = await openOurs(seals, await keyring(session.wallet), (recipient) =>
       encode([context, recipient]),
     );
-    const plain = await decrypt(secret, text, encode(context));
-    const end = LENGTH_BYTES + fromBigEndian(plain.subarray(0, LENGTH_BYTES));
-    if (plain.length !== paddedSize(end)) throw new SyntaxError("wrong padding");
-    return fromUtf8(plain.subarray(LENGTH_BYTES, end));
+    return fromUtf8(unpad(await decrypt(secret, text, encode(context)), LENGTH_BYTES));
   } catch (cause) {
     throw cause instanceof Problem ? cause : new Problem("sealing.does_not_open", { cause });
   }

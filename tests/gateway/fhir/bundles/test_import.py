@@ -33,6 +33,7 @@ from ledger.schema.record import RECORD
 from node.backend import Busy
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Outcome, Terminal
+from tests.gateway.fhir.http.subjects import HOME, PERSONAL, about
 from tests.gateway.harness import FourNodes, Hospitals
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.exports import allow, exported
@@ -666,3 +667,40 @@ async def test_divides_a_transaction_that_key_shares_make_too_large(importer: Im
     importer.write("Patient.ndjson", (patient("Many", str(it), id=f"p{it}") for it in range(16)))
     assert (await importer.counts())["created"] == 16
     assert len(list(KEY_SPLIT.scan(importer.harness.solo.store.state))) == 16
+
+
+@pytest.mark.guarantee("P24")
+async def test_import_shares_nothing_that_may_describe_a_patient(importer: Importer) -> None:
+    def visit(person: str, place: str) -> Any:
+        places = [{"location": to(f"Location/{place}")}]
+        return about("Encounter", to(f"Patient/{person}"), id=person + place, location=places)
+
+    own = [*PERSONAL, {"resourceType": "Location", "name": "Liz's apartment"}]
+    names = [to(f"{each['resourceType']}/{number}") for number, each in enumerate(own)]
+    unowned = [
+        HOME | {"id": "couple"},
+        HOME | {"id": "unused"},
+        made("Device/d"),
+        made("Medication/m"),
+    ]
+    shared = [
+        made("Location/ward", managingOrganization={"display": "Hospital A"}),
+        made("Location/office"),
+        made("PractitionerRole/r", location=[to("Location/office")]),
+        made("Medication/listed", code={"coding": [{"code": "1"}]}),
+    ]
+    lines = [
+        *(patient("Liz", id="1"), patient("Ann", id="2"), visit("2", "couple")),
+        *(visit("1", place) for place in ("0", "couple", "ward", "office")),
+        *(each | {"id": str(number)} for number, each in enumerate(own)),
+        observation("Patient/1", id="o", focus=names[1:]),
+    ]
+    importer.write("a.ndjson", unowned + shared + lines)
+    rejected = [f"a.ndjson:{line} record.not_public" for line in range(1, 5)]
+    importer.write("b.ndjson", [made("Location/room", partOf=to("Location/unused"))])
+    rejected.append("b.ndjson:1 reference.unknown")
+    for outcome in ("created", "existing"):
+        assert await importer.counts(*rejected) == {outcome: len(shared + lines), "rejected": 5}
+    owners = Counter(each[:16] for each in importer.versions())
+    assert owners[importer.harness.a.gateway.chain.owner] == len(shared)
+    assert len((await importer.harness.b.get("/Location", who="service")).resources) == 2

@@ -42,3 +42,24 @@ async def write(harness: Harness, *resources: Any) -> list[str]:
     assert reply.status == 200, reply.body
     places = [each["response"]["location"] for each in reply.document["entry"]]
     return [each.partition("/_history")[0] for each in places]
+
+
+HOME = {"resourceType": "Location", "type": [{"coding": [{"code": "PTRES"}]}], "name": "Liz's home"}
+PERSONAL: list[dict[str, Any]] = [
+    HOME,
+    HOME | {"managingOrganization": {"display": "Home care"}},
+    {"resourceType": "Location", "physicalType": {"coding": [{"code": "ho"}]}},
+    {"resourceType": "Location", "type": [{"text": "Visit"}], "address": {"use": "home"}},
+    {"resourceType": "Location", "address": {"line": ["1 Elm Street"]}},
+    {"resourceType": "Location", "mode": "kind", "position": {"longitude": 1, "latitude": 2}},
+    {
+        "resourceType": "Slot",
+        "schedule": {"display": "HIV clinic"},
+        "status": "busy",
+        "start": "2020-01-01T10:00:00Z",
+        "end": "2020-01-01T11:00:00Z",
+        "comment": "Liz",
+    },
+    {"resourceType": "Practitioner", "meta": {"tag": [{"system": CATEGORY, "code": "private"}]}},
+]
+"""Resources that may describe one patient, although they refer to none."""

@@ -10,6 +10,8 @@ from gateway.fhir.supported import SUPPORTED
 from gateway.repository.ledger_resources import LEDGER_TYPES
 from ledger.access import patient_queries
 from tests.gateway.fhir.http.subjects import (
+    HOME,
+    PERSONAL,
     PUBLIC,
     SENSITIVE,
     TAGGED,
@@ -245,3 +247,25 @@ async def test_another_hospital_can_write_without_consent_but_gains_no_access(
     path = f"/Observation/{made.document['id']}"
     assert [(await each.get(path)).status for each in (harness.a, harness.b)] == [403, 200]
     assert (await harness.b.get(f"/{known.encounter}")).status == 403
+
+
+@pytest.mark.guarantee("P24")
+async def test_no_write_shares_what_may_describe_a_patient(harness: Harness, known: Known) -> None:
+    a = harness.a
+    for each in PERSONAL:
+        kind = each["resourceType"]
+        for reply in (
+            await a.post(f"/{kind}", each),
+            await a.put(f"/{kind}/it", each | {"id": "it"}),
+            await a.post("", transaction(each)),
+        ):
+            assert failure(reply) == (400, "record.not_public"), each
+        made, _ = await write(harness, each, observation(known.liz, focus=[to(entry(0))]))
+        assert owner(made) == owner(known.liz)
+    update = HOME | {"id": known.location.partition("/")[2], "meta": PERSONAL[-1]["meta"]}
+    assert failure(await a.put(f"/{known.location}", update)) == (400, "record.not_public")
+    home, _ = await write(harness, HOME, observation(known.liz, focus=[to(entry(0))]))
+    room = {"resourceType": "Location", "partOf": to(home)}
+    assert failure(await a.post("/Location", room)) == (400, "bundle.no_patient")
+    for shared in await write(harness, HOME | {"mode": "kind"}, HOME | {"meta": PUBLIC}):
+        assert (await harness.b.get(f"/{shared}")).status == 200
