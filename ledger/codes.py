@@ -256,7 +256,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "erasure.not_approver": Explanation(
             (
                 "Only an administrator or auditor of the patient's hospital or of a regulator "
-                "can approve an erasure."
+                "can approve an erasure, and not the one who requested it."
             ),
             "Send the transaction as a principal with that role.",
         ),
@@ -264,6 +264,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A member can attest that it deleted the data only after the erasure's status is "
             '"erased".',
             "Wait until all approval steps have completed.",
+        ),
+        "erasure.not_own_records": Explanation(
+            "An organization can erase only its own records, and must name each of them.",
+            "Name the records, and sign as an administrator or privacy officer of their owner.",
         ),
         "erasure.not_pending": Explanation(
             "The erasure has already been completed or refused.",

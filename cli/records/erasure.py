@@ -42,8 +42,13 @@ erasure = click.Group("erasure")
 async def request(
     session: Session, patient: bytes | None, records: tuple[bytes, ...], category: str | None
 ) -> None:
-    """Request the erasure of all of a patient's records, or of some records or a category."""
-    owner, builder = session.patient(patient), session.api.builder()
+    """Request the erasure of all of a patient's records, or of some records or a category.
+
+    An administrator or privacy officer can also name the organization's own records, such as a
+    Location. Someone else must then approve the request.
+    """
+    owner = owner_of(records[0]) if records and patient is None else session.patient(patient)
+    builder = session.api.builder()
     scope = None if category is None else await session.category(owner, category)
     requested = builder.request_erasure(owner, scope, records)
     made = await session.submit(builder, erasure=requested, patient=owner)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.cases import list_case
 from ledger.access.decision import keys_cover, target_of
-from ledger.authority import is_data_controller, organization_of
+from ledger.authority import acting_for, is_data_controller, organization_of
 from ledger.identity.proxies import check_registered, require_patient
 from ledger.ids import organization_owner, owner_of
 from ledger.records.erasure_scope import START, Found, walk_scope
@@ -35,6 +35,7 @@ from ledger.schema.care import (
     Walk,
 )
 from ledger.schema.fields import Categories
+from ledger.schema.identity import OWNER
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -57,15 +58,14 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
         raise Rejected("record.unknown", "records")
     named: Categories = () if action.category is None else (action.category,)
     named += tuple(each.category for each in targets if each)
-    for affected in [_categories_of(request.state, each) for each in action.records] or [named]:
-        require_patient(request, patient, "erasure", affected, "erasure")
-    registered = check_registered(request.state, patient, "erasure")
-    home = registered.organization
-    # A category can contain any author's records, so provisional keys erase only single records.
-    is_covered = targets and all(each and keys_cover(request.state, each) for each in targets)
-    if registered.provisional and not is_covered:
-        raise Rejected("identity.provisional", "erasure")
-    check_open(request.state, patient, named, "category")
+    home = _home_of(request.state, patient)
+    if _is_organization(request.state, patient):
+        # An organization's categories also contain its EPCIS documents, which are evidence.
+        is_own = request.organization and request.organization == acting_for(request.state, home)
+        if not is_own or not action.records:
+            raise Rejected("erasure.not_own_records", "records")
+    else:
+        _check_patient_may_erase(request, action, named)
     if any(is_record_erased(request.state, each) for each in action.records):
         raise Rejected("scope.erased", "records")
     if ERASURE.get(request.state, action.erasure) is not None:
@@ -90,6 +90,28 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
     list_case(request, "erasure", action.erasure, home)
 
 
+def _check_patient_may_erase(request: Request, action: ErasureRequest, named: Categories) -> None:
+    patient = owner_of(action.erasure)
+    for affected in [_categories_of(request.state, each) for each in action.records] or [named]:
+        require_patient(request, patient, "erasure", affected, "erasure")
+    # A category can contain any author's records, so provisional keys erase only single records.
+    targets = [target_of(request.state, each) for each in action.records]
+    is_covered = targets and all(each and keys_cover(request.state, each) for each in targets)
+    if check_registered(request.state, patient, "erasure").provisional and not is_covered:
+        raise Rejected("identity.provisional", "erasure")
+    check_open(request.state, patient, named, "category")
+
+
+def _is_organization(state: EntryReader, owner: bytes) -> bool:
+    return OWNER.get(state, owner) is not None
+
+
+def _home_of(state: EntryReader, owner: bytes) -> str:
+    """Returns the member that approves the erasures of `owner`: a patient's hospital, or the
+    organization itself."""
+    return (OWNER.get(state, owner) or check_registered(state, owner, "erasure")).organization
+
+
 def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
     return ERASURE_OPEN.key(organization_owner(home), entry.requested_ms, erasure)
 
@@ -99,8 +121,9 @@ def approve(request: Request, action: ErasureApprove) -> None:
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
-    home = check_registered(request.state, owner_of(action.erasure), "erasure").organization
-    if not is_data_controller(request, home):
+    home = _home_of(request.state, owner_of(action.erasure))
+    is_alone = entry.status == "requested" and request.sender == entry.requested_by
+    if is_alone or not is_data_controller(request, home):
         raise Rejected("erasure.not_approver", "erasure")
     if entry.status == "requested":
         entry = _begin(request, action.erasure, entry)

@@ -19,7 +19,7 @@ from chain.transaction import BODY, SIGNED, Transaction
 from ledger.access.patient_queries import emergency, in_surge, is_flagged
 from ledger.actions import Action, decode_action, kind_of
 from ledger.ids import access_id, owner_of
-from ledger.queries import principal
+from ledger.queries import organization_of_owner, principal
 from ledger.schema.care import (
     CarePlanPropose,
     CarePlanRevise,
@@ -212,7 +212,9 @@ def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[
     ):
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):
-        return (_subject_of(action, timestamp_ms),)
+        subject = _subject_of(action, timestamp_ms)
+        # An erasure can be about an organization's own records.
+        return () if organization_of_owner(state, owner_of(subject)) else (subject,)
     change = IDENTITY_CHANGE.get(decoded(state), action.change)
     assert change is not None, "a committed identity change is missing from the state"
     # Keys that came with the registration replace nothing, so there is no one to warn.

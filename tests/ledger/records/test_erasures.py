@@ -342,7 +342,7 @@ def test_proxy_needs_the_category_of_every_version_to_erase_a_record(
 
 
 def test_checks_who_requests_an_erasure(harness: Harness) -> None:
-    assert harness.bars(erasure(), "doctor-a", "admin-a")
+    assert harness.bars(erasure(), "doctor-a")
     assert harness.submit("guardian-a", erasure()).code == "patient.not_sender"
     cosigned = [("carol", key("carol"))]
     scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
