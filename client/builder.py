@@ -5,7 +5,7 @@ of one transaction, which the ledger accepts or rejects as a whole.
 """
 
 import hmac
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -571,8 +571,9 @@ class TransactionBuilder:
         """Marks `record` as entered in error. `version` must be the next version number."""
         self._actions.append(RecordRetract(record, version, self.actor))
 
-    def enroll(self, principal: GenesisPrincipal) -> None:
-        """Enrolls a person, device or service of the sender's organization.
+    def enroll(self, principal: GenesisPrincipal, purposes: Iterable[Purpose] = ()) -> None:
+        """Enrolls a person, device or service of the sender's organization. A service can read
+        records only for `purposes`, and needs TREAT to write them.
 
         Raises `InvalidMessage` for a patient or a proxy.
         """
@@ -583,7 +584,9 @@ class TransactionBuilder:
                 "patients must be registered and proxies appointed, not enrolled",
             )
         kind, keys = principal.kind, (principal.signing_key, principal.encryption_key)
-        self._actions.append(PrincipalEnroll(principal.id, kind, *keys))
+        self._actions.append(
+            PrincipalEnroll(principal.id, kind, *keys, tuple(sorted(set(purposes))))
+        )
 
     def rotate_keys(
         self,

@@ -170,7 +170,6 @@ def open_plugin(
                 time_zone=time_zone_of(config),
                 category_rules=category_rules_of(config),
                 identity_feeds=tuple(map(bytes.fromhex, config.gateway_identity_feeds)),
-                exporters={bytes.fromhex(it): why for it, why in config.gateway_export.items()},
             ),
         )
     if gateway is not None:

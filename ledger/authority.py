@@ -102,11 +102,6 @@ def is_data_controller(request: Request, home: str) -> bool:
     return request.member == controller or is_regulator(request)
 
 
-def sender_suspended(request: Request) -> bool:
-    """Returns True if the sender personally is suspended, regardless of their organization."""
-    return SUSPENSION.get(request.state, request.sender) is not None
-
-
 def is_organization_suspended(state: EntryReader, member: str) -> bool:
     """Returns True if an organization is suspended, which includes all former members."""
     return SUSPENSION.get(state, organization_owner(member)) is not None
@@ -140,8 +135,8 @@ def check_may_sign(
     request: Request, actions: Sequence[bytes], approvals: Sequence[Approval]
 ) -> None:
     """Rejects a transaction signed or co-signed for a suspended organization or a former member,
-    or sent by staff whose keys a restore has blocked."""
-    # Signatures are checked against the state before the block, which may contain a restore.
+    or sent by blocked staff."""
+    # Signatures are checked against the state before the block, which may block the sender.
     if is_blocked(request.state, request.principal):
         raise Rejected("principal.blocked", "sender")
     check_may_send(request.state, request.principal, actions)

@@ -70,8 +70,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the transaction as a privacy officer with that authority.",
         ),
         "access.reader_suspended": Explanation(
-            "The reader or the reader's organization is suspended.",
-            "Wait until the members lift the suspension.",
+            "The reader is blocked, or the reader's organization is suspended.",
+            "Ask an administrator to lift the block, or wait until the suspension ends.",
         ),
         "access.resolved_already": Explanation(
             "This dispute is already resolved.",
@@ -335,10 +335,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "This principal signs in through the organization's identity provider and has no "
                 "permanent key to replace."
             ),
-            (
-                "To end their access, disable their account at the identity provider and run "
-                "medlock principal block."
-            ),
+            "To end their access, run medlock principal block.",
         ),
         "custodians.changed": Explanation(
             "The shares do not match the organization's current key custodians or their coverage.",
@@ -347,10 +344,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "custodians.not_proposed": Explanation(
             "No valid proposal from the last 30 days names these custodians with this coverage.",
             "Have an administrator name them, and then approve them in the same order.",
-        ),
-        "custodians.officer_suspended": Explanation(
-            "A suspended privacy officer cannot approve key custodians.",
-            "Ask another privacy officer of the organization.",
         ),
         "custodians.not_two": Explanation(
             "Key custodians must be two different members, other than the one that names them.",
@@ -375,7 +368,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "key.not_permitted": Explanation(
             (
                 "Principals can replace only their own keys. An administrator can also replace "
-                "the keys of the organization and its staff."
+                "the keys of the organization and its staff, and block that staff."
             ),
             "Send the transaction as the principal or as an administrator.",
         ),
@@ -453,8 +446,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "No registered patient has this id.", "Check the id, or register the patient first."
         ),
         "principal.blocked": Explanation(
-            "The sender was blocked when the members restored its organization.",
-            "Ask one of the new administrators to run medlock principal rotate-key --card.",
+            "The principal was blocked by an administrator, or by a restore of its organization.",
+            "Ask an administrator to run medlock principal unblock.",
         ),
         "principal.exists": Explanation(
             "A principal with this id already exists.", "Generate a new random id."
@@ -462,6 +455,21 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "principal.id_reserved": Explanation(
             "This id is reserved for an organization or for a member card.",
             "Generate a new random id.",
+        ),
+        "principal.is_gateway": Explanation(
+            "A gateway cannot be blocked, because all of its organization's care depends on it.",
+            "If its key was stolen, run medlock principal rotate-key --gateway.",
+        ),
+        "principal.needs_new_key": Explanation(
+            "The keys of a blocked wallet may be stolen, so they never become valid again.",
+            "Run medlock wallet new --principal ID, and pass the new card with --card.",
+        ),
+        "principal.not_blocked": Explanation(
+            "This principal is not blocked.", "Check the id with medlock principal list."
+        ),
+        "principal.own_block": Explanation(
+            "Administrators cannot block themselves, so that an organization always keeps one.",
+            "Ask another administrator. If there is none, enroll one first.",
         ),
         "principal.unknown": Explanation(
             "No principal has this id.", "Check the id, or enroll the principal first."
@@ -557,6 +565,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "sender.wrong_kind": Explanation(
             "This kind of principal may not send this action.",
             "Sign as a kind of principal that the reference of ledger actions lists for it.",
+        ),
+        "service.wrong_purpose": Explanation(
+            "The service is not enrolled for this purpose. Making changes requires TREAT.",
+            "Name one of its purposes, or enroll another service with --purpose.",
         ),
         "validity.ended": Explanation(
             "The validity period is empty or has already ended.", "Choose a later end time."

@@ -3,7 +3,7 @@
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
 from ledger.ids import OWNER_BYTES, organization_owner
-from ledger.request import valid_keys
+from ledger.request import is_blocked, valid_keys
 from ledger.schema.consortium import (
     ACTIVATION,
     FENCE,
@@ -129,6 +129,18 @@ def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
 def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") -> list[bytes]:
     """Returns up to `limit` sorted ids of the staff of `member`, starting after the id `after`."""
     return [each for each, _ in STAFF.page(state, organization_owner(member), limit, after)]
+
+
+def term_of(state: StateReader, holder: bytes) -> int:
+    """Returns the term to store with a new credential of the principal `holder` (ADR 0073)."""
+    entry = principal(state, holder)
+    return 0 if entry is None else entry.term
+
+
+def is_active(state: StateReader, holder: bytes, term: int) -> bool:
+    """Returns True if the principal `holder` exists and has not been blocked in or since `term`."""
+    entry = principal(state, holder)
+    return entry is not None and entry.term == term and not is_blocked(decoded(state), entry)
 
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:

@@ -49,7 +49,13 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
     match action:
         case RecordPut() | RecordAmend():
             pass  # By far the most frequent actions, so they are matched first.
-        case PrincipalEnroll() | KeyRotate() | PatientActivate() | RecoveryOpen():
+        case PrincipalEnroll():
+            _check_keys(action, field)
+            check_ordered(action.purposes, f"{field}.purposes")
+            if action.purposes and action.kind != "service":
+                cause = "only a service is enrolled with purposes"
+                raise InvalidMessage("principal.kind", f"{field}.purposes", cause)
+        case KeyRotate() | PatientActivate() | RecoveryOpen():
             _check_keys(action, field)
         case ProxyAppoint():
             if action.keys is not None:

@@ -75,7 +75,7 @@ async def replace_by_card(
 ) -> dict[str, Any]:
     """Replaces a principal's public keys with those in `card`. Requires an administrator. The old
     signing key stays valid for `overlap_ms`."""
-    check_not_self(session, card.id)
+    _check_not_self(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
         raise MalformedFile(
@@ -87,11 +87,11 @@ async def replace_by_card(
     return {"principal": card.id.hex(), "kind": kind}
 
 
-def check_not_self(session: Session, principal: bytes) -> None:
+def _check_not_self(session: Session, principal: bytes) -> None:
     """Raises if `principal` is the caller, so that administrators cannot lock themselves out."""
     if principal == session.wallet.principal:
         raise InvalidArgument(
-            "administrators cannot block themselves or replace their own keys with --card",
+            "administrators cannot replace their own keys with --card",
             fix="ask another administrator, or replace your own keys with `medlock principal "
             "rotate-key --as WALLET`",
         )

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
@@ -12,22 +11,21 @@ import click
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GenesisPrincipal
-from chain.keys import SigningKey
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
 from cli.connection import resolve_member
 from cli.keys.key_replacement import (
     OVERLAP_S_MAX,
-    check_not_self,
     replace_by_card,
     replace_gateway_keys,
     replace_own_keys,
 )
-from cli.options import read_input
+from cli.options import purpose_option, read_input
 from cli.output import print_document, print_list, print_progress
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.errors import ApiError
-from ledger.schema.identity import STAFF_KINDS, KeyRotate
+from ledger.schema.fields import Purpose
+from ledger.schema.identity import STAFF_KINDS, PrincipalBlock
 from node.operator.errors import InvalidArgument, MalformedFile, NotAuthorized
 
 CARD_BYTES_MAX: Final = 65_536
@@ -55,18 +53,24 @@ principal = click.Group("principal")
 
 @principal.command()
 @click.argument("card", type=FILE_OR_STDIN, callback=_read_card)
+@purpose_option
 @administrator_command
-async def enroll(session: Session, card: GenesisPrincipal) -> None:
+async def enroll(session: Session, card: GenesisPrincipal, purposes: tuple[Purpose, ...]) -> None:
     """Enroll a person, device, service or app. Requires an administrator.
 
     CARD is a file with the output of `medlock wallet show --card --json`, or - for stdin.
+
+    A service can read records only for the purposes that you name, and needs TREAT to write them.
+    Its purposes cannot be changed later.
     """
     builder, member = session.api.builder(), session.wallet.organization
-    builder.enroll(card)
+    builder.enroll(card, purposes)
     made = await session.submit(builder, principal=card.id, kind=card.kind, organization=member)
     print_document(
         made, f"{member} enrolled the {card.kind} {made['principal']} at height {made['height']}"
     )
+    if card.kind == "service" and not purposes:
+        print_progress("The service has no --purpose, so it cannot read or write records.")
 
 
 @principal.command()
@@ -98,7 +102,7 @@ async def list_command(session: Session) -> None:
         "staff",
         sorted(found, key=lambda each: (each["kind"], each["name"] or "")),
         principal="id",
-        kind="kind",
+        kind=lambda each: " ".join((each["kind"], *each["purposes"])),
         signs_in_with=_sign_in_method,
         name="name",
     )
@@ -171,19 +175,42 @@ def rotate_key(
 @click.argument("principal", type=PRINCIPAL_ID)
 @administrator_command
 async def block(session: Session, principal: bytes) -> None:
-    """Immediately revoke the signing keys of a person, device or service.
+    """Immediately end all access of a person, device, service or app.
 
-    Requires an administrator. Use `rotate-key --card` to restore their access. Your organization
-    may have only a limited number of unreviewed emergency accesses, and those of a blocked
-    clinician no longer count. If the person signs in through an identity provider, first disable
-    their account there.
+    Requires another administrator. The principal's keys, tokens, sessions and subscriptions stop
+    working for good. A blocked clinician's unreviewed emergency accesses no longer count toward
+    your organization's limit.
     """
-    check_not_self(session, principal)
-    if (await session.api.principal(principal)).kind == "app":
+    made = await session.submit(PrincipalBlock(principal, blocked=True), principal=principal)
+    print_document(made, f"{principal.hex()} is blocked from height {made['height']}")
+
+
+@principal.command()
+@click.argument("principal", type=PRINCIPAL_ID)
+@click.option(
+    "--card",
+    type=FILE_OR_STDIN,
+    callback=_read_card,
+    help="New keys, from `wallet new --principal`. Required for a principal with a wallet.",
+)
+@administrator_command
+async def unblock(session: Session, principal: bytes, card: GenesisPrincipal | None) -> None:
+    """Lift a block. Requires an administrator.
+
+    Earlier credentials stay invalid: staff sign in again, and patients connect an app again.
+    """
+    if card is None:
+        made = await session.submit(PrincipalBlock(principal, blocked=False), principal=principal)
+    elif card.id == principal:
+        made = await replace_by_card(session, card, 0)
+    else:
         raise InvalidArgument(
-            "an app cannot be blocked by revoking its keys, because it does not use them",
-            fix="remove the app from DIR/apps.toml, which stops it at once",
+            "the card belongs to another principal",
+            fix=f"create the wallet with `medlock wallet new --principal {principal.hex()}`",
         )
-    discarded_key = SigningKey(os.urandom(32)).public
-    made = await session.submit(KeyRotate(principal, discarded_key, None, 0), principal=principal)
-    print_document(made, f"{principal.hex()} can no longer sign after height {made['height']}")
+    term = (await session.api.principal(principal)).term
+    print_document({**made, "term": term}, f"{principal.hex()} is active again")
+    print_progress(
+        "If it has keys in DIR/clients or is an HL7 v2 sender, replace those keys or its "
+        f"certificate, and set `term` to {term} there."
+    )

@@ -12,7 +12,7 @@ from ledger.schema.consortium import (
     ValidatorRemove,
     VoteEntry,
 )
-from ledger.schema.fields import ProposalId
+from ledger.schema.fields import ProposalId, Purposes
 from ledger.schema.identity import OrganizationEntry, PrincipalEntry
 from ledger.schema.succession import FormerMemberEntry
 
@@ -100,10 +100,11 @@ class PrincipalDetails(Record, frozen=True):
 
 class StaffMember(Record, frozen=True):
     """A person, device or service of an organization. `leased` is true if they get temporary keys
-    by signing in through the organization's identity provider. `blocked` is true if they cannot
-    send transactions because their keys predate a vote that restored the organization."""
+    by signing in through the organization's identity provider. `blocked` is true if an
+    administrator or a restore has blocked them. `purposes` are those of an enrolled service."""
 
     id: PrincipalId
     kind: PrincipalKind
     leased: bool
     blocked: bool
+    purposes: Purposes

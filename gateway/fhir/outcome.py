@@ -76,12 +76,14 @@ _FORBIDDEN: Final = frozenset(
         "owner.not_permitted",
         "patient.not_registrar",
         "patient.not_sender",
+        "principal.blocked",
         "proxy.beyond_scope",
         "proxy.not_appointed",
         "record.not_actor",
         "record.not_author",
         "record.not_reader",
         "sender.wrong_kind",
+        "service.wrong_purpose",
     }
 )
 _GONE: Final = frozenset({"attachment.erased", "record.retracted", "scope.erased"})
@@ -215,6 +217,8 @@ def from_denial(decision: Decision, *expression: str) -> FhirProblem:
 
 
 def _fix_for(why: Why) -> str:
+    if why == "reader.wrong_purpose":
+        return "name one of the service's purposes in the Purpose-Of-Use header"
     if why == "reader.suspended":
         return REJECTIONS["access.reader_suspended"].fix
     return "ask the patient for access (POST a Consent with status proposed)"

@@ -181,7 +181,8 @@ async def approve_app(call: Call) -> web.Response:
     """Approves an app's request, as the patient or proxy who has granted the app a consent."""
     request, caller = await _valid_request(call), call.authenticated
     consent = from_document(ApproveApp, await read_document(call.request), "body").consent
-    approval = Approval(consent, caller.principal, caller.credential, request.scopes)
+    term = queries.term_of(call.backend.store.state, request.principal)
+    approval = Approval(consent, caller.principal, caller.credential, request.scopes, term)
     uri, challenge = request.fields["redirect_uri"], request.fields["code_challenge"]
     connections, code = call.request.app[CONNECTIONS], None
     if grantee_of(consent) == request.principal:

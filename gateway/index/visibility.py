@@ -311,7 +311,8 @@ class Visibility:
                     "gateway.behind", "the gateway is still applying earlier consent changes"
                 )
         with self._chain.snapshot() as state:
-            error = reader_blocking_reason(state, Actor(requester.principal, self._chain.member))
+            actor = Actor(requester.principal, self._chain.member)
+            error = reader_blocking_reason(state, actor, requester.purpose)
         purpose = _BITS[requester.purpose] if error is None else 0
         reader = self._number(requester.principal)
         parameters = (reader, purpose, reader)

@@ -342,7 +342,7 @@ class Permissions:
         needs a consent that explicitly lists the purpose of use, and cannot be exported for
         treatment. Raises `Denied` if the requester is blocked from all reads.
         """
-        if (why := reader_blocking_reason(self._state, self._actor)) is not None:
+        if why := reader_blocking_reason(self._state, self._actor, self._requester.purpose):
             raise Denied(Decision(False, None, None, why, ()))
         current, owner = queries.record(self._state, record), owner_of(record)
         if current is None or (current.retracted and current.version != version):
@@ -422,7 +422,7 @@ class Permissions:
     def _denial(self, target: Target) -> Decision | None:
         """Returns a denial if something overrides all consents for the record or category `target`,
         such as a suspension of the requester. Otherwise returns None."""
-        why = blocking_reason(self._state, self._actor, target)
+        why = blocking_reason(self._state, self._actor, target, self._requester.purpose)
         return None if why is None else Decision(False, None, None, why, ())
 
     def _is_organization(self, owner: bytes) -> bool:

@@ -22,13 +22,13 @@ from ledger.access.decision import (
     reader_blocking_reason,
     target_of,
 )
-from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
+from ledger.authority import may_review, reviewer_of, reviewer_owner
 from ledger.identity.links import person_of
 from ledger.identity.proxies import check_end, check_registered, require_governor
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
-from ledger.request import Request
+from ledger.request import Request, check_purpose
 from ledger.schema.consent import (
     ACCESS,
     ACCESS_REQUEST,
@@ -71,9 +71,9 @@ REPEAT_MS: Final = 5 * 60_000
 
 def request_access(request: Request, action: AccessRequest) -> None:
     """Records a request for a patient's consent."""
-    if sender_suspended(request):
-        raise Rejected("access.reader_suspended", "request")
     patient = owner_of(action.request)
+    for purpose in action.purposes or ("TREAT",):
+        check_purpose(request.principal, purpose, "purposes")
     check_registered(request.state, patient, "request")
     check_open(request.state, patient, action.categories, "categories")
     check_end(request.block.timestamp_ms, action.valid_until_ms, "valid_until_ms")
@@ -177,13 +177,13 @@ def log(request: Request, action: AccessLog) -> None:
         if None in found:
             raise Rejected("record.unknown", f"records[{found.index(None)}]")
         for target in targets:
-            _check_reader(request, actor, target)
+            _check_reader(request, actor, target, action.purpose)
             if not basis_permits(state, actor, target, action, now_ms):
                 raise Rejected("access.basis_not_active", "basis")
     else:
         _follow_local_log(request, action, action.deferred)
         flagged = None in found or not _was_permitted(request, actor, targets, action)
-        if flagged and reader_blocking_reason(state, actor) == "reader.unknown":
+        if flagged and reader_blocking_reason(state, actor, action.purpose) == "reader.unknown":
             # A gateway must not be able to blame a read on someone outside its organization.
             actor = Actor(request.sender, actor.organization)
     key = ACCESS.key(access_id(action.access, now_ms))
@@ -232,8 +232,6 @@ def _actor(request: Request, action: AccessLog) -> Actor:
         raise Rejected("access.not_reader", "actor")
     if kind in PROXY_KINDS:
         return Actor(action.actor, None)
-    if sender_suspended(request):
-        raise Rejected("access.reader_suspended", "actor")
     return Actor(action.actor, request.organization)
 
 
@@ -244,14 +242,16 @@ def _targets(state: EntryReader, action: AccessLog, patient: bytes) -> list[Targ
     return [target_of(state, record) for record in action.records]
 
 
-def _check_reader(request: Request, actor: Actor, target: Target) -> None:
-    match blocking_reason(request.state, actor, target):
+def _check_reader(request: Request, actor: Actor, target: Target, purpose: Purpose) -> None:
+    match blocking_reason(request.state, actor, target, purpose):
         case None:
             return
         case "scope.erased":
             raise Rejected("scope.erased", "records")
         case "identity.provisional":
             raise Rejected("identity.provisional", "records")
+        case "reader.wrong_purpose":
+            raise Rejected("service.wrong_purpose", "purpose")
         case "reader.suspended":
             raise Rejected("access.reader_suspended", "actor")
         case _:
@@ -263,7 +263,7 @@ def basis_permits(  # noqa: PLR0911 - one visible match
 ) -> bool:
     """Returns True if the grounds given in `claim`, such as a consent or an emergency, let `actor`
     read `target` at block time `at_ms`. Other grounds are ignored, even if they would permit it."""
-    if blocking_reason(state, actor, target) is not None:
+    if blocking_reason(state, actor, target, claim.purpose) is not None:
         return False
     match claim.basis:
         case "patient":

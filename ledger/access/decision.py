@@ -17,7 +17,7 @@ from typing import Final, Literal
 
 from chain.codec import Record, Value
 from chain.types import PrincipalKind
-from ledger.authority import treats_patients
+from ledger.authority import is_organization_suspended, treats_patients
 from ledger.identity.links import Person, person_of
 from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import (
@@ -29,10 +29,11 @@ from ledger.ids import (
 )
 from ledger.queries import parameters_in
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.request import is_blocked
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
-from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS, SUSPENSION
+from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -57,6 +58,7 @@ Why = Literal[
     "reader.not_permitted_kind",
     "reader.suspended",
     "reader.unknown",
+    "reader.wrong_purpose",
     "scope.erased",
 ]
 WHY: Final[Mapping[Why, str]] = MappingProxyType(
@@ -82,10 +84,11 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
         "reader.not_permitted_kind": (
             "Access denied: only clinicians, services and apps can read for an organization."
         ),
-        "reader.suspended": "Access denied: the reader or the reader's organization is suspended.",
+        "reader.suspended": "Access denied: the reader is blocked or their organization suspended.",
         "reader.unknown": (
             "Access denied: the reader is unknown or belongs to another organization."
         ),
+        "reader.wrong_purpose": "Access denied: the service is not enrolled for this purpose.",
         "scope.erased": "Access denied: the content has been erased or is being erased.",
     }
 )
@@ -193,7 +196,7 @@ def decide(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
     """Decides whether `actor` may read `target` for `purpose` at block time `at_ms`."""
-    reason = blocking_reason(state, actor, target)
+    reason = blocking_reason(state, actor, target, purpose)
     if reason is not None:
         return Decision(False, None, None, reason, ())
     if actor.organization is None:
@@ -221,9 +224,11 @@ def decide_for_staff(
     return Decision(False, None, None, _why_denied(considered), considered)
 
 
-def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | None:
+def blocking_reason(
+    state: EntryReader, actor: Actor, target: Target, purpose: Purpose
+) -> Why | None:
     """Returns why the read is denied regardless of consent (such as an erasure), or None."""
-    reason = reader_blocking_reason(state, actor)
+    reason = reader_blocking_reason(state, actor, purpose)
     if reason is not None:
         return reason
     if is_erased(scope_of(state, target.patient), target.category):
@@ -257,8 +262,8 @@ def keys_cover(state: EntryReader, target: Target) -> bool:
     return bool(entry.signing_keys) and target.author in authors
 
 
-def reader_blocking_reason(state: EntryReader, actor: Actor) -> Why | None:
-    """Returns the reason why this reader may not read anything, or None."""
+def reader_blocking_reason(state: EntryReader, actor: Actor, purpose: Purpose) -> Why | None:
+    """Returns the reason why this reader may not read anything for `purpose`, or None."""
     entry = PRINCIPAL.get(state, actor.principal)
     if entry is None or (entry.kind in PROXY_KINDS) != (actor.organization is None):
         return "reader.unknown"
@@ -266,6 +271,8 @@ def reader_blocking_reason(state: EntryReader, actor: Actor) -> Why | None:
         return "reader.unknown"
     if entry.kind not in (*READER_KINDS, *PROXY_KINDS, "app"):
         return "reader.not_permitted_kind"
+    if not entry.has_purpose(purpose):
+        return "reader.wrong_purpose"
     return "reader.suspended" if is_suspended(state, actor) else None
 
 
@@ -277,13 +284,11 @@ def is_app(state: EntryReader, principal: bytes) -> bool:
 
 
 def is_suspended(state: EntryReader, actor: Actor) -> bool:
-    """Returns True if the principal or their organization is suspended."""
-    if SUSPENSION.get(state, actor.principal) is not None:
+    """Returns True if the principal is blocked or their organization is suspended."""
+    entry = PRINCIPAL.get(state, actor.principal)
+    if entry is not None and is_blocked(state, entry):
         return True
-    if actor.organization is None:
-        return False
-    owner = organization_owner(actor.organization)
-    return SUSPENSION.get(state, owner) is not None
+    return actor.organization is not None and is_organization_suspended(state, actor.organization)
 
 
 def is_patient(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:

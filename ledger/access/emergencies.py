@@ -11,7 +11,6 @@ from ledger.authority import (
     may_review,
     reviewer_of,
     reviewer_owner,
-    sender_suspended,
     treats_patients,
 )
 from ledger.identity.proxies import check_registered
@@ -24,7 +23,7 @@ from ledger.ids import (
 )
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
-from ledger.request import Request, is_blocked
+from ledger.request import Request, was_blocked_since
 from ledger.schema.care import (
     CLINICIAN_EMERGENCIES_MAX,
     EMERGENCIES_MAX,
@@ -39,7 +38,7 @@ from ledger.schema.care import (
     EmergencyOpen,
     EmergencyReview,
 )
-from ledger.schema.identity import BLOCKING, PRINCIPAL
+from ledger.schema.identity import PRINCIPAL
 from ledger.state import EntryScanner
 
 
@@ -50,8 +49,6 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
         raise Rejected("emergency.not_first", "emergency")
     if not treats_patients(request.state, request.member):
         raise Rejected("emergency.not_treating", "emergency")
-    if sender_suspended(request):
-        raise Rejected("access.reader_suspended", "emergency")
     patient = owner_of(action.emergency)
     home = check_registered(request.state, patient, "emergency").organization
     summary = emergency_summary(patient)
@@ -140,11 +137,9 @@ def _unreviewed(request: Request, since_ms: int = 0) -> list[EmergencyEntry]:
 def _was_opener_blocked(request: Request, case: EmergencyEntry) -> bool:
     """Returns True if the signing keys of the clinician who opened the emergency `case` have since
     been blocked, by an administrator or by a restore of their organization."""
-    blocking = BLOCKING.get(request.state, case.opened_by)
     opener = PRINCIPAL.get(request.state, case.opened_by)
     assert opener is not None, "the clinician who opened an emergency is missing from the state"
-    by_administrator = blocking is not None and case.opened_ms <= blocking.blocked_ms
-    return by_administrator or is_blocked(request.state, opener)
+    return was_blocked_since(request.state, opener, case.opened_ms)
 
 
 def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:

@@ -12,7 +12,7 @@ from ledger.governance.proposals import set_suspension
 from ledger.ids import organization_owner
 from ledger.request import BlockContext, valid_keys
 from ledger.schema.consortium import OrganizationSuspend, ValidatorRemove
-from ledger.schema.identity import PRINCIPAL, SUSPENSION, SuspensionEntry
+from ledger.schema.identity import PRINCIPAL, SuspensionEntry
 from ledger.schema.succession import GONE, GoneEntry
 from ledger.state import EntryReader, Overlay
 
@@ -40,11 +40,10 @@ def recover(
 
 def member_of(state: EntryReader, approval: Approval, at_ms: int) -> str | None:
     """Returns the member whose administrator signed `approval`. Returns None if the key is not a
-    valid key of an administrator, or if that administrator or the member is suspended."""
+    valid key of an administrator, or if the member is suspended."""
     entry = PRINCIPAL.get(state, approval.principal)
     if entry is None or entry.kind != "administrator":
         return None
-    is_suspended = SUSPENSION.get(state, approval.principal) is not None
-    if is_suspended or is_organization_suspended(state, entry.organization):
+    if is_organization_suspended(state, entry.organization):
         return None
     return entry.organization if approval.public_key in valid_keys(state, entry, at_ms) else None

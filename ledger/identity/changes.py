@@ -14,10 +14,11 @@ from chain.errors import Rejected
 from chain.types import DAY_MS, MILLISECONDS_MAX
 from ledger.access.care_relationships import named_categories
 from ledger.access.consents import copy_denials, denials
-from ledger.access.decision import Actor, Target, decide, is_suspended
+from ledger.access.decision import Actor, Target, decide
 from ledger.authority import (
     PRIVACY_OFFICER_KINDS,
     is_data_controller,
+    is_organization_suspended,
     may_review,
     organization_of,
     treats_patients,
@@ -31,10 +32,10 @@ from ledger.ids import organization_owner, owner_of
 from ledger.records.moves import check_movable
 from ledger.records.scopes import check_open
 from ledger.records.writers import ANY_CATEGORY
-from ledger.request import Request, is_blocked
+from ledger.request import Request, check_purpose, was_blocked_since
 from ledger.schema.care import CaseEntry
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.identity import BLOCKING, PRINCIPAL, PrincipalEntry
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry
 from ledger.schema.identity_change import (
     CHANGE_HISTORY,
     CHANGE_OPEN,
@@ -279,6 +280,7 @@ def cancel(request: Request, action: IdentityCancel) -> None:
     If the change has already given the patient provisional keys and is still permitted, two staff
     members must each send this action. The first is recorded, and the second withdraws the change.
     """
+    check_purpose(request.principal, "TREAT", "type")
     entry = _entry(request, action.change, "proposed", "waiting", "objected")
     state, now_ms = request.state, request.block.timestamp_ms
     objecting = [
@@ -445,10 +447,9 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
 def is_void(state: EntryReader, signer: Signer) -> bool:
     """Returns True if a staff member's signature on a two-person change no longer counts, because
     they are suspended or their keys have been blocked since they signed."""
-    staff, blocking = _staff(state, signer), BLOCKING.get(state, signer.principal)
-    was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms
-    actor = Actor(signer.principal, staff.organization)
-    return was_blocked or is_blocked(state, staff) or is_suspended(state, actor)
+    staff = _staff(state, signer)
+    was_blocked = was_blocked_since(state, staff, signer.signed_ms)
+    return was_blocked or is_organization_suspended(state, staff.organization)
 
 
 def _staff(state: EntryReader, signer: Signer) -> PrincipalEntry:

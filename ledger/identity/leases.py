@@ -8,10 +8,12 @@ expire.
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.authority import organization_of
 from ledger.identity.principals import add_staff
-from ledger.request import Request, valid_keys
+from ledger.request import Request, check_purpose, valid_keys
 from ledger.schema.identity import (
     DELEGATION,
     PRINCIPAL,
@@ -32,6 +34,8 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
     service = PRINCIPAL.get(request.state, action.service)
     if service is None or (service.kind, service.organization) != ("service", request.organization):
         raise Rejected("lease.not_own_service", "service")
+    # Whoever leases keys can act as the staff who hold them.
+    check_purpose(service, "TREAT", "service")
     entry = DelegationEntry(action.kinds) if action.kinds else None
     DELEGATION.put(request.state, action.service, entry=entry)
 
@@ -52,10 +56,12 @@ def lease(request: Request, action: KeyLease) -> None:
         return
     if not may_lease(before, member, action.kind):
         raise Rejected("principal.exists", "principal")
+    if before.blocked:
+        raise Rejected("principal.blocked", "principal")
     kept = set(valid_keys(request.state, before, now_ms)) - {leased.public_key}
     others = [each for each in before.signing_keys if each.public_key in kept]
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
-    entry = PrincipalEntry(member, action.kind, keys, encryption_key, generation)
+    entry = replace(before, signing_keys=keys, encryption_key=encryption_key, generation=generation)
     PRINCIPAL.put(request.state, action.principal, entry=entry)
 
 

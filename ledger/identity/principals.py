@@ -1,4 +1,4 @@
-"""Rules for enrolling principals and replacing their keys."""
+"""Rules for enrolling and blocking principals, and for replacing their keys."""
 
 from msgspec.structs import replace
 
@@ -7,15 +7,14 @@ from ledger.identity import key_changes
 from ledger.ids import RESTORED_SUFFIX, organization_owner
 from ledger.request import Request, is_blocked, valid_keys
 from ledger.schema.identity import (
-    BLOCKING,
     OWNER,
     PRINCIPAL,
     RESERVED_ID,
     SIGNING_KEYS_MAX,
     STAFF,
     STAFF_KINDS,
-    BlockingEntry,
     KeyRotate,
+    PrincipalBlock,
     PrincipalEnroll,
     PrincipalEntry,
     StaffEntry,
@@ -32,6 +31,7 @@ def enroll(request: Request, action: PrincipalEnroll) -> None:
         (ValidKey(action.signing_key, None),),
         action.encryption_key,
         request.principal.generation,
+        purposes=action.purposes,
     )
     add_staff(request.state, action.principal, entry)
 
@@ -68,41 +68,67 @@ def rotate(request: Request, action: KeyRotate) -> None:
     if action.principal != request.sender:
         _check_administrator_of(request, entry)
     if entry.leased:
-        _block_leased(request, action, entry)
-        return
+        raise Rejected("key.leased", "principal")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     renewed = replace(entry, encryption_key=action.encryption_key or entry.encryption_key)
     if action.signing_key is not None:
         if action.principal == request.sender:
             request.require_proof(action.principal, action.signing_key, "signing_key")
-        elif not action.overlap_ms or is_blocked(request.state, entry):
-            blocking = BlockingEntry(request.block.timestamp_ms)
-            BLOCKING.put(request.state, action.principal, entry=blocking)
+        elif not action.overlap_ms:
+            renewed = replace(renewed, revoked_ms=request.block.timestamp_ms)
         # A new signing key unblocks the principal, and an overlap would revive the stolen one too.
         overlap_ms = 0 if is_blocked(request.state, entry) else action.overlap_ms
         keys = _rotated_keys(
             entry.signing_keys, action.signing_key, request.block.timestamp_ms, overlap_ms
         )
-        renewed = replace(renewed, signing_keys=keys, generation=request.principal.generation)
+        renewed = replace(renewed, signing_keys=keys)
+        if is_blocked(request.state, entry):
+            renewed = _unblocked(request, renewed)
     PRINCIPAL.put(request.state, action.principal, entry=renewed)
     if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
         key_changes.record_change(request, action.principal, entry.kind)
 
 
-def _block_leased(request: Request, action: KeyRotate, entry: PrincipalEntry) -> None:
-    """Handles an administrator's key rotation for a staff member who uses leased keys, by blocking
-    those keys. The new key in `action` is ignored, as such staff may have only short-lived keys."""
-    if action.signing_key is None or action.encryption_key is not None or action.overlap_ms:
-        raise Rejected("key.leased", "principal")
-    now_ms = request.block.timestamp_ms
-    BLOCKING.put(request.state, action.principal, entry=BlockingEntry(now_ms))
-    ended = (ValidKey(entry.signing_keys[-1].public_key, now_ms),)
-    PRINCIPAL.put(request.state, action.principal, entry=replace(entry, signing_keys=ended))
+def block(request: Request, action: PrincipalBlock) -> None:
+    """Blocks a staff member, or lifts the block of one who needs no new wallet."""
+    entry = PRINCIPAL.get(request.state, action.principal)
+    if entry is None:
+        raise Rejected("principal.unknown", "principal")
+    _check_not_just_replaced(request)
+    _check_administrator_of(request, entry)
+    if action.blocked:
+        # The sender stays active, so the organization always keeps an administrator with a wallet.
+        if action.principal == request.sender:
+            raise Rejected("principal.own_block", "principal")
+        if entry.gateway:
+            raise Rejected("principal.is_gateway", "principal")
+        entry = replace(entry, blocked=True, revoked_ms=request.block.timestamp_ms)
+    elif not is_blocked(request.state, entry):
+        raise Rejected("principal.not_blocked", "principal")
+    elif entry.leased:
+        ended = (ValidKey(entry.signing_keys[-1].public_key, 0),)
+        entry = _unblocked(request, replace(entry, signing_keys=ended))
+    elif entry.kind == "app":
+        entry = _unblocked(request, entry)  # An app's key can neither send nor sign in.
+    else:
+        raise Rejected("principal.needs_new_key", "principal")
+    PRINCIPAL.put(request.state, action.principal, entry=entry)
+
+
+def _unblocked(request: Request, entry: PrincipalEntry) -> PrincipalEntry:
+    """Returns a blocked principal's `entry` at the start of its next term."""
+    return replace(
+        entry,
+        blocked=False,
+        term=entry.term + 1,
+        generation=request.principal.generation,
+        revoked_ms=request.block.timestamp_ms,
+    )
 
 
 def _check_not_just_replaced(request: Request) -> None:
-    """Rejects a key rotation signed with a key that the same block has replaced. Signatures are
+    """Rejects an action signed with a key that the same block has replaced. Signatures are
     checked against the state before the block, so a stolen key could otherwise undo its
     replacement."""
     before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)

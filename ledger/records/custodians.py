@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import combinations
 
 from chain.errors import Rejected
-from ledger.authority import is_organization_suspended, sender_suspended, was_suspended_since
+from ledger.authority import is_organization_suspended, was_suspended_since
 from ledger.identity import key_changes
 from ledger.identity.changes import DECISION_MS_MAX, is_void
 from ledger.identity.proxies import check_registered
@@ -66,8 +66,6 @@ def approve_custodians(request: Request, action: CustodiansApprove) -> None:
         or was_suspended_since(state, request.member, naming.proposer.signed_ms)
     ):
         raise Rejected("custodians.not_proposed", "members")
-    if sender_suspended(request):
-        raise Rejected("custodians.officer_suspended", "type")
     _check_members(request, named.members)
     _install(request, named)
 

@@ -58,7 +58,7 @@ def may_change(request: Request, actor: bytes, target: Target) -> bool:
         return True
     reader, now_ms = Actor(actor, request.organization), request.block.timestamp_ms
     return (
-        reader_blocking_reason(request.state, reader) is None
+        reader_blocking_reason(request.state, reader, "TREAT") is None
         and decide_for_staff(request.state, reader, target, "TREAT", now_ms).permit
     )
 

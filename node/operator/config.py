@@ -10,14 +10,13 @@ import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Final, get_args, get_type_hints
+from typing import Annotated, Any, Final, get_type_hints
 from urllib.parse import urlsplit
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from chain.errors import InvalidMessage
 from chain.transport import check_address
 from ledger.ids import EMERGENCY_TYPES
-from ledger.schema.fields import Purpose
 from node.operator.database_url import DatabaseUrl, database_url
 from node.operator.errors import (
     DevelopmentOnlySetting,
@@ -215,15 +214,6 @@ def _principal_ids(value: Any) -> tuple[str, ...]:
     if not all(re.fullmatch("[0-9a-f]{32}", each) for each in ids):
         raise ValueError("a list of principal IDs, each with 32 hex digits")
     return ids
-
-
-def _exporters(value: Any) -> dict[str, Purpose]:
-    if isinstance(value, str):
-        value = dict(part.partition("=")[::2] for part in value.split(",") if part)
-    purposes = [each for each in get_args(Purpose) if each != "ETREAT"]
-    if not isinstance(value, Mapping) or not all(each in purposes for each in value.values()):
-        raise ValueError(f"PRINCIPAL = PURPOSE pairs, each with one of {', '.join(purposes)}")
-    return dict(zip(_principal_ids(list(value)), value.values(), strict=True))
 
 
 def _webhook(value: Any) -> str:
@@ -478,12 +468,6 @@ class NodeConfig:
             "IDs of the services that may merge patients without keys at once",
         ),
     ] = ()
-    gateway_export: Annotated[
-        dict[str, Purpose],
-        Setting(
-            "gateway.export", _exporters, "PRINCIPAL = PURPOSE for each service that may export"
-        ),
-    ] = field(default_factory=dict)
     gateway_patient_webhook: Annotated[
         str | None,
         Setting(

@@ -45,6 +45,10 @@ class Sender:
     """The family names that the sender gives to unidentified patients."""
     ignore: tuple[str, ...] = ()
     """The message types, such as "SIU" or "ADT^A20", that are acknowledged but not stored."""
+    principal: str | None = None
+    """The ID of the service that stands for the sender on the ledger, so that it can be blocked."""
+    term: int = 0
+    """The term of `principal` for which the sender's certificate is valid."""
 
 
 def parse_senders(value: Any) -> dict[str, Sender]:
@@ -70,6 +74,8 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
         raise InvalidSetting(f"invalid {where}.charset: expected one of {', '.join(CHARSETS)}")
     if (sender.certificate or "").startswith("sha256:"):
         raise InvalidSetting(f"invalid {where}.certificate: expected a PEM file, not its hash")
+    if sender.principal is not None and not re.fullmatch(r"[0-9a-f]{32}", sender.principal):
+        raise InvalidSetting(f"invalid {where}.principal: expected 32 lowercase hex digits")
     for entry in sender.ignore:
         if entry in NEVER_IGNORED or not re.fullmatch(r"[A-Z0-9]{3}(\^[A-Z0-9]{3})?", entry):
             raise InvalidSetting(

@@ -5,26 +5,19 @@ import time
 
 import aiohttp
 
-from node.operator.config import NodeConfig
 from testnet.bench.gateway import BASE, WAIT_S
 from testnet.network import operating
 from testnet.state import Testnet
-
-
-def allow_export(testnet: Testnet, member: str) -> None:
-    """Permits the gateway service of `member` to run bulk exports, by adding it to
-    `[gateway.export]` in node.toml. Call it before the node starts."""
-    directory = testnet.directory(member)
-    service = directory.load_wallet(NodeConfig()).principal
-    with directory.config_path.open("a", encoding="utf-8") as file:
-        file.write(f'\n[gateway.export]\n{service.hex()} = "HOPERAT"\n')
 
 
 async def exported_per_s(testnet: Testnet, member: str) -> float:
     """Runs a bulk export of the patients of `member`, and returns the resources exported per
     second."""
     async with operating(testnet, member, WAIT_S) as transport:
-        headers = {"Authorization": f"Bearer {(await transport.token()).text}"}
+        headers = {
+            "Authorization": f"Bearer {(await transport.token()).text}",
+            "Purpose-Of-Use": "HOPERAT",
+        }
     async with aiohttp.ClientSession(headers=headers, raise_for_status=True) as session:
         started, lines = time.perf_counter(), 0
         async with session.get(f"{testnet.node(member).api}{BASE}/Group/registered/$export") as it:

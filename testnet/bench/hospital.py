@@ -119,7 +119,9 @@ class Hospital:
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
-        reader = PrincipalEntry(_OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key)
+        reader = PrincipalEntry(
+            _OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
+        )
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters())
         self._state = _State(self._staff)

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from chain.genesis import Parameters
 from testnet.bench.decision import CONSENTS_ALL, decision_ms
-from testnet.bench.export import allow_export, exported_per_s
+from testnet.bench.export import exported_per_s
 from testnet.bench.gateway import (
     BUNDLE_RESOURCES,
     Importer,
@@ -145,7 +145,6 @@ async def measure(
         figures = [Figure("one fdatasync", sync_ms(Path(directory_name)), "ms")]
         figures.append(await asyncio.to_thread(network_startup, progress))
         testnet = make_testnet(Path(directory_name) / "testnet", Settings(VALIDATORS))
-        allow_export(testnet, AUTHOR)
         try:
             started = start(testnet, [node.name for node in testnet.nodes])
             await await_ready(testnet, started, lambda _: None)

@@ -40,6 +40,7 @@ BY_ADMINISTRATORS = {
         "quorum sign",
         "supply claim",
     ),
+    "principal unblock",
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
     *("consortium organization rotate-key", "consortium proposal vote"),
     *("supply excursion dispose", "supply quarantine lift", "supply party register"),

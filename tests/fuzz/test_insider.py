@@ -42,7 +42,7 @@ from ledger.ids import gateway_owner, organization_owner
 from ledger.rules import RULES
 from ledger.schema.care import EMERGENCY, ERASED_RECORD, TOMBSTONE
 from ledger.schema.consent import AccessedContent
-from ledger.schema.fields import ALWAYS, Period
+from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.identity import PRINCIPAL, KeyLease, LeaseDelegate
 from ledger.schema.identity_change import IdentityChangeAction
 from ledger.schema.record import CATEGORY, EPOCH, KEY_GRANT, RECORD, RECORD_VERSION
@@ -172,7 +172,7 @@ class Scenario:
         if self.role.is_leased:
             builder.add(LeaseDelegate(staff["service"].principal, (self.role.kind,)))
         else:
-            builder.enroll(card(self.me))
+            builder.enroll(card(self.me), get_args(Purpose) if self.role.kind == "service" else ())
         await self.harness.finish(builder)
         await self._renew_lease()
 
@@ -254,11 +254,12 @@ class Scenario:
 
     async def export(self, purpose: Any) -> None:
         """Downloads the files of the last export again, whatever the patient has decided since, and
-        then those of a new one. The operator has listed the insider for `purpose`."""
+        then those of a new one."""
         await self._download(is_logged=False)
-        self.site.gateway.exports.purposes = {self.me.principal: purpose}
         started = await self.ask(Probe("GET", f"{BASE}/Patient/$export"), purpose)
-        assert (started.status == 202) == (self.role.kind == "service"), started.body
+        assert (started.status == 202) == (self.role.kind == "service" and purpose != "ETREAT"), (
+            started.body
+        )
         if started.status == 202:
             status = await finished(self.site, started, who="insider")
             assert status.status == 200, status.body

@@ -31,6 +31,7 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
+    PrincipalBlock,
     PrincipalEnroll,
 )
 from ledger.schema.identity_change import (
@@ -281,6 +282,7 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared(
                 "gateway-b", KeyLease(person("ada"), "clinician", key("ada").public, 0)
             ),
+            harness.prepared("admin-b", PrincipalBlock(person("ada"), blocked=True)),
         ],
         [
             harness.prepared(

@@ -31,6 +31,7 @@ from ledger.rules import attachments_of
 from ledger.schema.identity import (
     ORGANIZATION,
     PARAMETERS,
+    PRINCIPAL,
     SUSPENSION,
     PatientRegister,
     SuspensionEntry,
@@ -251,7 +252,11 @@ class Harness:
         self.state.entries[name] = ORGANIZATION.encode(replace(entry, role=role))
 
     def suspend(self, subject: bytes) -> None:
-        """Suspends a principal, or an organization by its owner id, as a vote would."""
+        """Blocks a principal, or suspends an organization by its owner id, as a vote would."""
+        if (staff := PRINCIPAL.get(decoded(self.state), subject)) is not None:
+            blocked = replace(staff, blocked=True)
+            self.state.entries[PRINCIPAL.key(subject)] = PRINCIPAL.encode(blocked)
+            return
         entry = SuspensionEntry(self.timestamp_ms)
         self.state.entries[SUSPENSION.key(subject)] = SUSPENSION.encode(entry)
 

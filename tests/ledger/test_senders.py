@@ -29,6 +29,7 @@ from ledger.ids import (
 from ledger.prepare import prepare
 from ledger.rules import RULES
 from ledger.schema.consent import ACCESS
+from ledger.schema.fields import Purposes
 from ledger.schema.identity import (
     ORGANIZATION,
     PRINCIPAL,
@@ -158,7 +159,8 @@ def accepted() -> list[Accepted]:
         harness.state.entries[PRINCIPAL.key(person(name))] = PRINCIPAL.encode(entry)
     for member, (word, enrolled) in product(MEMBERS, ENROLLED.items()):
         name = f"{member}-{word}"
-        enrollment = PrincipalEnroll(person(name), enrolled, key(name).public, ENCRYPTION)
+        purposes: Purposes = ("TREAT",) if enrolled == "service" else ()
+        enrollment = PrincipalEnroll(person(name), enrolled, key(name).public, ENCRYPTION, purposes)
         harness.apply(Step(f"{member}-admin", (enrollment,), {}))
     founded, founded_ms = harness.state, harness.timestamp_ms
     found: list[Accepted] = []

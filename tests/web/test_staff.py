@@ -78,10 +78,10 @@ def is_accepted(consortium: Consortium, who: str) -> bool:
     return True
 
 
-def block(page: Page, principal: bytes, outcome: str = "The old key is blocked") -> None:
+def block(page: Page, principal: bytes, outcome: str = "Access is blocked") -> None:
     page.get_by_role("combobox").select_option(principal.hex())
-    page.get_by_label("cannot be undone").check()
-    click(page, "Block the key")
+    page.get_by_label("never work again").check()
+    click(page, "Block access")
     expect(page.get_by_text(outcome)).to_be_visible()
 
 

@@ -43,6 +43,7 @@ from gateway.epcis.service.jobs import (
     JobStore,
 )
 from gateway.epcis.service.local_ledger import LocalLedger
+from ledger import queries
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
@@ -116,6 +117,7 @@ class Captures:
         """Stores and queues a job that captures the events of the EPCIS document `raw`. `behaviour`
         says whether the job stops at a rejected event. Raises the errors of `read_document` and
         `check_limits`, or `Busy` if `caller` has too many unfinished jobs."""
+        term = queries.term_of(self._chain.state, caller)
         events = await read_document(self._ledger, raw, options)
         if len(events) > EVENTS_MAX:
             cause = f"the request has more than {EVENTS_MAX} events"
@@ -131,6 +133,7 @@ class Captures:
             events,
             0,
             (),
+            term=term,
         )
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
@@ -171,9 +174,17 @@ class Captures:
     ) -> tuple[list[PlannedEvent], list[JobError], bytes | None]:
         """Commits a job's events. Returns the captured events, errors for the others, and the
         record that keeps the file of an intake."""
+
+        async def attempt(events: Sequence[PlannedEvent]) -> Outcome | None:
+            is_active = queries.is_active(self._chain.state, job.caller, job.term)
+            return await self._attempt(events) if is_active else None
+
         captured, errors, record = [], [], None
         for events in [job.to_do] if job.behaviour == "rollback" else [(it,) for it in job.to_do]:
-            outcome = await _with_retries(partial(self._attempt, events))
+            outcome = await _with_retries(partial(attempt, events))
+            if outcome is None:
+                errors.append(_BLOCKED)
+                break
             captured += [each.event for each in outcome.captured]
             record = outcome.record
             if outcome.failure is not None:
@@ -213,6 +224,15 @@ def _error_of(failure: CaptureFailed, events: Sequence[PlannedEvent]) -> JobErro
     )
 
 
+_BLOCKED: Final = JobError(
+    "SecurityException",
+    "principal.blocked",
+    "Events not captured",
+    "the caller was blocked before the job ended; query the events to see which were captured",
+    403,
+    None,
+    "",
+)
 _UNEXPECTED: Final = JobError(
     "ImplementationException",
     "node.unexpected",

@@ -77,7 +77,8 @@ class Job(Redacted, frozen=True):
     """A background job that captures the events of one request. `to_do` has all of the events until
     the job ends. Then `captured` counts the committed events, and `exported` those that shipped
     goods out of the consortium. If the events came in a file from a supplier outside the
-    consortium, `record` is the ID of the record that stores the file."""
+    consortium, `record` is the ID of the record that stores the file. The job stops if the `term`
+    of its `caller` ends."""
 
     id: JobId
     caller: PrincipalId
@@ -89,6 +90,7 @@ class Job(Redacted, frozen=True):
     errors: Annotated[tuple[JobError, ...], Meta(max_length=ERRORS_MAX)]
     exported: Unsigned = 0
     record: RecordId | None = None
+    term: Unsigned = 0
 
     @property
     def running(self) -> bool:

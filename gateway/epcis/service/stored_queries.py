@@ -53,7 +53,7 @@ class Subscription(Redacted, frozen=True):
     `sent` is the sequence number of the last event handled, and `sent_ms` is when that event was
     committed. If the network loses blocks and reuses the number, the differing time reveals it.
     Events committed before `initial_ms` are skipped. `notified_ms` is the time of the last
-    confirmed delivery, or None.
+    confirmed delivery, or None. The subscription ends with the `term` of its `caller`.
     """
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]
@@ -69,6 +69,7 @@ class Subscription(Redacted, frozen=True):
     sent: Unsigned
     sent_ms: Milliseconds
     notified_ms: Milliseconds | None
+    term: Unsigned = 0
 
     def times(self) -> Schedule | None:
         """Returns the parsed delivery schedule, or None if events are delivered immediately."""

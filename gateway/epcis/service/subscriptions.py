@@ -209,6 +209,7 @@ class Subscriptions:
             sent=0,
             sent_ms=0,
             notified_ms=None,
+            term=ledger_queries.term_of(self._chain.state, caller),
         )
 
     async def _after(self, subscription: Subscription, sent: int) -> Subscription:
@@ -380,8 +381,8 @@ class Subscriptions:
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
         """Posts `body` once. Returns (error code, message), or two empty strings on success."""
-        if not await self._chain.in_thread(lambda: self._has_valid_key(subscription.caller)):
-            return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
+        if not await self._chain.in_thread(lambda: self._is_authorized(subscription)):
+            return "epcis.caller_ended", "the subscriber was blocked or no longer has a valid key"
         headers = {"Content-Type": "application/json"}
         if subscription.signature_token:
             headers[SIGNATURE] = signature(subscription.signature_token, body)
@@ -421,9 +422,10 @@ class Subscriptions:
             async with self._disconnected:
                 self._disconnected.notify_all()
 
-    def _has_valid_key(self, caller: bytes) -> bool:
-        state = self._chain.state
-        return bool(ledger_queries.sender_keys(state, caller, self._chain.next_block_ms()))
+    def _is_authorized(self, subscription: Subscription) -> bool:
+        state, caller = self._chain.state, subscription.caller
+        keys = ledger_queries.sender_keys(state, caller, self._chain.next_block_ms())
+        return bool(keys) and ledger_queries.is_active(state, caller, subscription.term)
 
 
 async def until(clock: Clock, at_ms: int) -> None:

@@ -14,7 +14,7 @@ from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import etag
 from gateway.fhir.names import Resource, source_of
-from gateway.fhir.outcome import problem
+from gateway.fhir.outcome import from_denial, problem
 from gateway.fhir.search.query import decode_pairs
 from gateway.http.app_keys import RESOURCES
 from gateway.http.fhir.negotiation import (
@@ -31,7 +31,8 @@ from gateway.repository.caller import Caller
 from gateway.repository.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.repository.repository import Repository
 from gateway.repository.store import ResourceStore
-from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE
+from ledger import queries
+from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE, Decision
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
 from node.backend import Busy
@@ -152,14 +153,19 @@ def base_of(call: Call) -> str:
 def as_handler(
     work: Callable[[RequestContext], Awaitable[web.StreamResponse | Resource]],
     check: Callable[[web.Request], None] = check_format,
+    *,
+    is_export: bool = False,
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
     """Wraps `work` in a route handler that first validates the response format (with `check`) and
-    the purpose of use, and compresses responses that are not streamed."""
+    the purpose of use, and compresses responses that are not streamed. The purpose of an export
+    (`is_export`) is checked when its job starts."""
 
     async def respond(call: Call) -> web.StreamResponse:
         check(call.request)
         store, prefer = call.request.app[RESOURCES], prefer_of(call.request)
         caller = _caller_of(call, prefer)
+        if caller.is_service and not is_export:
+            check_purpose(call, caller.requester)
         if caller.requester.is_app:
             # The ledger checks only the app's consents, so its approval must be checked here.
             if not await store.chain.is_current():
@@ -183,6 +189,15 @@ def as_handler(
         return response
 
     return respond
+
+
+def check_purpose(call: Call, requester: Requester) -> None:
+    """Raises `FhirProblem` (403) if a service was not enrolled for the purpose of its request. The
+    ledger would deny each record, but a search would then look empty."""
+    entry = queries.principal(call.backend.store.state, requester.principal)
+    if entry is None or not entry.has_purpose(requester.purpose):
+        denial = Decision(False, None, None, "reader.wrong_purpose", ())
+        raise from_denial(denial, "http.purpose-of-use")
 
 
 def _caller_of(call: Call, prefer: Prefer) -> Caller:

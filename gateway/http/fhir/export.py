@@ -18,7 +18,7 @@ from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.supported import SUPPORTED
 from gateway.http.app_keys import EXPORTS
 from gateway.http.fhir.binaries import stream_response
-from gateway.http.fhir.context import RequestContext, http_date, resource_response
+from gateway.http.fhir.context import RequestContext, check_purpose, http_date, resource_response
 from gateway.http.fhir.inputs import inputs_of
 from gateway.http.fhir.negotiation import PURPOSE_HEADER
 from gateway.records.permissions import PAGE, Requester
@@ -27,6 +27,8 @@ from gateway.repository.export.job import DELETED, GROUPS, is_included, run_job
 from gateway.repository.export.jobs import LIFETIME_MS, File, Job
 from gateway.repository.export.research import Pseudonymizer
 from gateway.repository.resources import to_response_resource
+from ledger import queries
+from ledger.access.decision import EMERGENCY_PURPOSE
 from ledger.ids import owner_of
 from ledger.schema.fields import RESEARCH
 from ledger.state import decoded
@@ -129,21 +131,32 @@ async def download(context: RequestContext) -> web.StreamResponse:
     return await stream_response(context, {"Content-Type": NDJSON}, chunks)
 
 
+def _service(context: RequestContext) -> bytes:
+    if not context.caller.is_service:
+        text, fix = "only services may export", "ask an administrator to enroll a service"
+        raise problem(403, "export.not_service", text, "http.authorization", fix=fix)
+    return context.caller.requester.principal
+
+
 def _requester(context: RequestContext) -> Requester:
-    principal = context.caller.requester.principal
-    purpose = context.request.app[EXPORTS].purposes.get(principal)
-    if purpose is None or not context.caller.is_service:
-        text = "only the services that the operator has listed may export"
-        fix = "ask the operator to list your service under [gateway.export]"
-        raise problem(403, "export.not_listed", text, "http.authorization", fix=fix)
-    if PURPOSE_HEADER in context.request.headers and context.caller.requester.purpose != purpose:
-        text, fix = f"this service may export only for {purpose}", f"omit {PURPOSE_HEADER}"
+    """Returns who exports and why. Bulk Data clients send no purpose of use, so a service that has
+    only one need not name it."""
+    service = _service(context)
+    entry = queries.principal(context.store.chain.state, service)
+    assert entry is not None, "an authenticated principal is missing from the state"
+    is_named = PURPOSE_HEADER in context.request.headers
+    purposes = (context.caller.requester.purpose,) if is_named else entry.purposes
+    if len(purposes) != 1 or EMERGENCY_PURPOSE in purposes:
+        text = f"an export needs exactly one purpose of use, which cannot be {EMERGENCY_PURPOSE}"
+        fix = f"name one of the service's purposes in the {PURPOSE_HEADER} header"
         raise problem(403, "export.purpose", text, f"http.{PURPOSE_HEADER.lower()}", fix=fix)
-    return Requester(principal, purpose)
+    requester = Requester(service, purposes[0])
+    check_purpose(context.call, requester)
+    return requester
 
 
 def _job(context: RequestContext) -> Job:
-    job = context.request.app[EXPORTS].job_of(_requester(context).principal)
+    job = context.request.app[EXPORTS].job_of(_service(context))
     if job is None or job.id != context.call.arguments["id"]:
         raise _unknown()
     return job

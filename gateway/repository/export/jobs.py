@@ -2,7 +2,7 @@
 
 import asyncio
 import struct
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Coroutine, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -11,7 +11,6 @@ from gateway.records.permissions import Requester
 from gateway.records.reading import Listed
 from gateway.repository.export.research import hashed
 from ledger.ids import OWNER_BYTES, owner_of
-from ledger.schema.fields import Purpose
 from node.clock import Clock
 
 LIFETIME_MS: Final = 24 * 3_600_000
@@ -73,11 +72,9 @@ class Job:
 
 
 class Exports:
-    """Tracks the running and finished bulk export jobs. `purposes` maps each service that may
-    export to its purpose of use. Use this class from the event loop."""
+    """Tracks the running and finished bulk export jobs. Use this class from the event loop."""
 
-    def __init__(self, purposes: Mapping[bytes, Purpose], clock: Clock) -> None:
-        self.purposes = purposes
+    def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._jobs: dict[bytes, tuple[Job, asyncio.Task[None]]] = {}
 

@@ -173,9 +173,9 @@ class Connections:
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
 
     def _is_valid(self, approval: Approval) -> bool:
-        """Returns whether a patient's approval of an app still holds: the app is in `apps.toml`,
-        the consent is active, and the patient or proxy who granted it has the same key and may
-        still read the records that it covers."""
+        """Returns whether a patient's approval of an app still holds: the app is in `apps.toml`
+        and was not blocked since, the consent is active, and the patient or proxy who granted it
+        has the same key and may still read the records that it covers."""
         consent, person, at_ms = approval.consent, approval.person, self._chain.next_block_ms()
         patient = owner_of(consent)
         with self._chain.snapshot() as state:
@@ -196,6 +196,7 @@ class Connections:
                 and APP_PURPOSE in entry.covered_purposes
                 and approval.key in queries.sender_keys(state, person, at_ms)
                 and not is_erased(scope_of(state, patient), None)
+                and queries.is_active(state, grantee_of(consent), approval.term)
                 and grantee_of(consent) in self.apps.current()
             )
 

@@ -11,7 +11,7 @@ import json
 from dataclasses import dataclass, field
 from hashlib import sha256
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, get_args
 
 from msgspec.structs import replace
 
@@ -49,6 +49,14 @@ class NoRole(MedlockError):  # noqa: N818 - names the condition
     fix = "ask your organization's account administrator to assign the role"
 
 
+class Blocked(MedlockError):  # noqa: N818 - names the condition
+    """The user is authenticated, but an administrator has blocked them."""
+
+    code, kind = "principal.blocked", Kind.DENIED
+    cause = "an administrator has blocked your access"
+    fix = "ask your organization's Medlock administrator to lift the block"
+
+
 class Lease(NamedTuple):
     """Confirms that a staff session's key can sign as `principal` for the next `valid_ms` ms."""
 
@@ -61,6 +69,8 @@ class _Session:
     person: Person
     signing_key: bytes
     ends_ms: int
+    terms: tuple[int, ...]
+    """The terms of the user's principals at sign-in."""
     lease: KeyLease | None = None
     """The latest action that extends the validity of the session's signing key, which may not be
     committed yet."""
@@ -110,10 +120,13 @@ class StaffSessions:
         person = await self._provider.redeem(code, redirect, nonce, verifier, begun_ms // 1_000)
         if not person.kinds:
             raise NoRole
+        terms = await self._chain.in_thread(lambda: self._terms(person.subject))
         owner = self._id(person.subject)
         token = owner + self._chain.random(SECRET_BYTES - _ID_BYTES)
         self._evict(owner, now_ms)
-        self._sessions.put(*_table_key(token), _Session(person, signing_key, now_ms + SESSION_MS))
+        self._sessions.put(
+            *_table_key(token), _Session(person, signing_key, now_ms + SESSION_MS, terms)
+        )
         return token, person
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
@@ -126,6 +139,8 @@ class StaffSessions:
             if kind not in session.person.kinds or (session.lease and session.lease.kind != kind):
                 raise NoRole
             subject, in_thread = session.person.subject, chain.in_thread
+            if await in_thread(lambda: self._terms(subject)) != session.terms:
+                raise NotAccepted
             principal = await in_thread(lambda: self._principal(subject, kind))
             # Reuse a recent lease, so that frequent renewals cannot flood the chain.
             if await self._usable_ms(session, principal) < LEASE_MS // 2:
@@ -184,7 +199,7 @@ class StaffSessions:
         """Returns how many more milliseconds the ledger will accept `signing_key`."""
         chain = self._chain
         entry = await chain.in_thread(lambda: queries.principal(chain.state, principal))
-        for key in entry.signing_keys if entry else ():
+        for key in entry.signing_keys if entry and not entry.blocked else ():
             if key.public_key == signing_key:
                 return max(0, (key.valid_until_ms or 0) - self._chain.next_block_ms())
         return 0
@@ -204,6 +219,15 @@ class StaffSessions:
                     self._sessions.pop(user, digest)
         for digest, _ in list(self._sessions.entries(owner))[: 1 - SIGNING_KEYS_MAX]:
             self._sessions.pop(owner, digest)
+
+    def _terms(self, subject: str) -> tuple[int, ...]:
+        """Returns the term of the user's principal for each role. Raises `Blocked` if one of them
+        is blocked, because the user could otherwise continue in another role."""
+        ids = [self._principal(subject, kind) for kind in get_args(LeasedKind)]
+        entries = [queries.principal(self._chain.state, each) for each in ids]
+        if any(each and each.blocked for each in entries):
+            raise Blocked
+        return tuple(each.term if each else 0 for each in entries)
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
         """Returns the principal ID for the provider's user `subject`. If that ID is taken, the next

@@ -11,8 +11,15 @@ from typing import Final, TypeAlias, get_args
 from chain.types import PrincipalKind
 from ledger.access.decision import READER_KINDS
 from ledger.authority import PRIVACY_OFFICER_KINDS
-from ledger.schema.identity import StaffKind
-from node.api.auth.fhir_scopes import FHIR_ALL, FHIR_AUDIT, FhirNeed, FhirScope, granted_part
+from ledger.schema.identity import PrincipalEntry, StaffKind
+from node.api.auth.fhir_scopes import (
+    FHIR_ALL,
+    FHIR_AUDIT,
+    FHIR_WRITE,
+    FhirNeed,
+    FhirScope,
+    granted_part,
+)
 from node.api.auth.registered_keys import RegisteredKey
 
 
@@ -134,6 +141,15 @@ def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[A
     return scopes
 
 
+def withheld_from(entry: PrincipalEntry) -> frozenset[AnyScope]:
+    """Returns the scopes of its kind that a service does not get because it lacks TREAT. A service
+    with other purposes only reads. One with none, such as a warehouse system, has no records."""
+    if entry.has_purpose("TREAT"):
+        return frozenset()
+    changing: frozenset[AnyScope] = frozenset({FHIR_WRITE, Scope.EPCIS_CAPTURE, Scope.NODE_OPERATE})
+    return changing if entry.purposes else FHIR_ALL
+
+
 def narrowed(allowed: frozenset[AnyScope], requested: Collection[str]) -> frozenset[AnyScope]:
     """Returns those of the `requested` token scopes that the `allowed` scopes cover."""
     fixed = {scope for scope in allowed if scope.value in requested and isinstance(scope, Scope)}
@@ -153,6 +169,7 @@ class KnownPrincipal:
     member: str
     keys: tuple[bytes, ...]
     registered: tuple[RegisteredKey, ...] = ()
+    withheld: frozenset[AnyScope] = frozenset()
 
     def accepts(self, credential: bytes) -> bool:
         """Returns whether `credential` is one of this principal's valid ledger keys, or the

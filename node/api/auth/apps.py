@@ -27,12 +27,13 @@ class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
 class Approval(msgspec.Struct, frozen=True):
     """A person's approval for an app to read a patient's records. `consent` is the ID of the
     consent that permits this, `person` the patient or proxy who granted it, and `key` the key with
-    which that person was signed in."""
+    which that person was signed in. `term` is the app's term at that time."""
 
     consent: bytes
     person: bytes
     key: bytes
     scopes: tuple[str, ...]
+    term: int
 
 
 class AppConnections(Protocol):

@@ -1,7 +1,7 @@
 """Exchanges assertions for tokens, and resolves tokens to callers.
 
-The principal is read from the current state on every request. A revoked key, or the staff of a
-former member, therefore loses access from that block on.
+The principal is read from the current state on every request. A revoked key, a blocked principal or
+the staff of a former member therefore loses access from that block on.
 """
 
 import asyncio
@@ -27,6 +27,7 @@ from node.api.auth.access import (
     narrowed,
     party_of,
     scopes_of,
+    withheld_from,
 )
 from node.api.auth.apps import APP_GRANT_TYPES, AppConnections, IssuedToken
 from node.api.auth.assertions import Claims, oauth_error
@@ -75,8 +76,9 @@ async def sign_in(call: Call) -> web.Response:
             "not_verified",
             "the assertion is not signed with a currently valid key",
             (
-                "sign with the principal's current key; check the principal's ID, the kid of a "
-                "registered key, and that the organization is still a member"
+                "sign with the principal's current key; check the principal's ID, the kid and "
+                "term of a registered key, that the principal is not blocked, and that the "
+                "organization is still a member"
             ),
         )
     scopes = _granted(form.get("scope"), known, api.backend.me)
@@ -182,8 +184,10 @@ def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     registered: tuple[RegisteredKey, ...] = ()
     is_own = entry.organization == api.backend.me and entry.kind in REGISTRABLE_KINDS
     if is_own and api.registered is not None:
-        registered = api.registered.of(principal)
-    return KnownPrincipal(principal, entry.kind, entry.organization, keys, registered)
+        registered = tuple(it for it in api.registered.of(principal) if it.term == entry.term)
+    return KnownPrincipal(
+        principal, entry.kind, entry.organization, keys, registered, withheld_from(entry)
+    )
 
 
 def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None) -> bytes | None:
@@ -198,7 +202,7 @@ def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None)
 
 
 def _granted(requested: str | None, known: KnownPrincipal, node_member: str) -> frozenset[AnyScope]:
-    allowed = scopes_of(known.kind, known.member, node_member)
+    allowed = scopes_of(known.kind, known.member, node_member) - known.withheld
     granted = (
         allowed if requested is None else narrowed(allowed, set(requested.split()[:SCOPES_MAX]))
     )

@@ -53,7 +53,8 @@ def _scope(text: str) -> FhirScope:
     return scope
 
 
-FHIR_ALL: Final = frozenset({_scope("system/*.read"), _scope("system/*.write")})
+FHIR_WRITE: Final = _scope("system/*.write")
+FHIR_ALL: Final = frozenset({_scope("system/*.read"), FHIR_WRITE})
 """All FHIR permissions: the most that is granted, and the default if no scope is requested."""
 
 

@@ -54,12 +54,14 @@ _LOG: Final = logging.getLogger("medlock.api")
 @dataclass(frozen=True, slots=True)
 class RegisteredKey:
     """A registered public key. Assertions name it by `kid`, and its type fixes its `algorithm`.
-    `fingerprint` is a 48-byte hash, so it cannot be mistaken for a 32-byte ledger key."""
+    `fingerprint` is a 48-byte hash, so it cannot be mistaken for a 32-byte ledger key. The key is
+    valid only in its principal's `term`, so it does not outlast a block."""
 
     kid: str
     algorithm: str
     public: EllipticCurvePublicKey | RSAPublicKey
     fingerprint: bytes
+    term: int
 
 
 def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
@@ -80,7 +82,10 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
         raise InvalidMessage("jwks.no_set", "keys", "expected an array of JSON Web Keys")
     if len(listed) > REGISTERED_KEYS_MAX:
         raise InvalidMessage("jwks.too_many", "keys", f"the limit is {REGISTERED_KEYS_MAX} keys")
-    keys = tuple(_key(each, f"keys[{index}]") for index, each in enumerate(listed))
+    term = document.get("term", 0)
+    if type(term) is not int or term < 0:
+        raise InvalidMessage("jwks.term", "term", "expected the term from `medlock principal show`")
+    keys = tuple(_key(each, term, f"keys[{index}]") for index, each in enumerate(listed))
     for index, key in enumerate(keys):
         if any(key.kid == other.kid for other in keys[:index]):
             raise InvalidMessage("jwks.kid", f"keys[{index}].kid", "two keys have the same kid")
@@ -217,7 +222,7 @@ def _object(value: Any, field: str) -> dict[str, Any]:
     return value
 
 
-def _key(value: Any, field: str) -> RegisteredKey:
+def _key(value: Any, term: int, field: str) -> RegisteredKey:
     jwk = _object(value, field)
     kid = jwk.get("kid")
     if not isinstance(kid, str) or not 1 <= len(kid) <= KEY_ID_TEXT_MAX:
@@ -238,7 +243,7 @@ def _key(value: Any, field: str) -> RegisteredKey:
     _check_member(jwk, "use", "sig", field)
     _check_member(jwk, "key_ops", ["verify"], field)
     encoded = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return RegisteredKey(kid, algorithm, public, sha384(encoded).digest())
+    return RegisteredKey(kid, algorithm, public, sha384(b"%b%d" % (encoded, term)).digest(), term)
 
 
 def _check_member(jwk: dict[str, Any], name: str, value: object, field: str) -> None:

@@ -69,11 +69,15 @@ async def list_staff(call: Call) -> Page[StaffMember]:
     found = await read_state(call, lambda state: queries.organization(state, member))
     or_404(found, "organization", "path.member")
 
-    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool, bool]]:
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
         ids = queries.staff_of(state, member, limit, after)
         view = decoded(state)
         found = [(each, queries.principal(view, each)) for each in ids]
-        return [(each, it.kind, it.leased, is_blocked(view, it)) for each, it in found if it]
+        return [
+            (each, it.kind, it.leased, is_blocked(view, it), it.purposes)
+            for each, it in found
+            if it
+        ]
 
     return await read_page(call, rows, StaffMember)
 

@@ -663,8 +663,6 @@ def test_administrator_enrolls_an_app_whose_wallet_cannot_sign_in(cli: PatientCo
     file, app = cli.file("app.json", json.dumps(made)), made["card"]["id"]
     assert cli.ok("principal", "enroll", file, "--as", "hospital-a-administrator")["kind"] == "app"
     assert "scopes" in cli.fails("principal", "show", app, "--as", "diary")["cause"]
-    blocked = cli.fails("principal", "block", app, "--as", "hospital-a-administrator")
-    assert "apps.toml" in blocked["fix"]
 
 
 def test_staff_write_only_through_their_own_gateway(cli: PatientCommands) -> None:

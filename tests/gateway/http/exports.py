@@ -9,9 +9,9 @@ from tests.gateway.http.harness import Hospital, Reply
 from tests.support.waiting import TIMEOUT_S
 
 
-def allow(site: Hospital, purpose: Purpose, who: str = "service") -> None:
-    """Lists a member of staff under `[gateway.export]`."""
-    site.gateway.exports.purposes = {site.staff[who].principal: purpose}
+def allow(site: Hospital, purpose: Purpose) -> None:
+    """Makes later exports at `site` name `purpose`."""
+    site.export_purpose = purpose
 
 
 async def finished(site: Hospital, started: Reply, **request: Any) -> Reply:

@@ -99,6 +99,7 @@ class Hospital:
     staff: Mapping[str, Wallet]
     tokens: dict[tuple[bytes, str | None], str] = field(default_factory=dict)
     following: asyncio.Task[None] | None = None
+    export_purpose: str | None = None
 
     async def stop(self) -> None:
         """Stops the gateway and closes its files."""
@@ -128,6 +129,8 @@ class Hospital:
         headers = dict(request.pop("headers", {}))
         if who is not None:
             headers.setdefault("Authorization", f"Bearer {await self.token(who, scope)}")
+        if self.export_purpose and "$export" in path:
+            headers.setdefault("Purpose-Of-Use", self.export_purpose)
         if "resource" in request:
             request["data"] = json.dumps(request.pop("resource")).encode()
             headers.setdefault("Content-Type", "application/fhir+json")

@@ -170,7 +170,7 @@ async def test_every_caller_gets_the_ledgers_decision_and_is_logged_first(table:
 @pytest.mark.guarantee("G5")
 @pytest.mark.slow
 async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table: Table) -> None:
-    """The operator lists each caller in turn, but only services can export."""
+    """Only services can export."""
     found = await table.harness.a.get(f"/Observation?patient={table.liz.hex()}")
     record, exporters = bytes.fromhex(found.resources[0]["id"]), set()
     for (route, (method, path)), person, purpose in product(
@@ -178,9 +178,9 @@ async def test_every_export_gets_the_ledgers_decision_and_is_logged_first(table:
     ):
         site, where = person.hospital, (route, person.name, purpose)
         table.new_accesses()
-        allow(site, purpose, person.kind)
+        allow(site, purpose)
         started = await site.ask(method, f"{path}?_type=Observation", who=person.kind)
-        if person.kind != "service":
+        if person.kind != "service" or purpose == "ETREAT":
             assert (started.status, table.new_accesses()) == (403, []), where
             continue
         files = (await finished(site, started)).document["output"]

@@ -16,6 +16,7 @@ from gateway.records.local_log import LOG_FILE, LocalLog, LocalLogBroken
 from ledger import queries
 from ledger.access.local_log import EMPTY
 from ledger.ids import gateway_owner
+from ledger.schema.fields import Purposes
 from ledger.schema.identity import PRINCIPAL, OrganizationRekey, PrincipalEnroll
 from node.backend import Busy
 from tests.gateway.following import Consumers, opens
@@ -29,7 +30,8 @@ async def enrolled(harness: Harness, kind: Any) -> Wallet:
     """Returns the wallet of a new principal of hospital A."""
     wallet = new_wallet(kind, "hospital-a", harness.hospitals.random)
     keys = card(wallet)
-    action = PrincipalEnroll(keys.id, kind, keys.signing_key, keys.encryption_key)
+    purposes: Purposes = ("TREAT",) if kind == "service" else ()
+    action = PrincipalEnroll(keys.id, kind, keys.signing_key, keys.encryption_key, purposes)
     assert (await harness.submit(harness.hospitals.staff["hospital-a"]["administrator"], action)).ok
     return wallet
 

@@ -165,8 +165,7 @@ def test_checks_who_may_sign_for_the_reader(harness: Harness) -> None:
 def test_rejects_suspended_readers(harness: Harness, subject: bytes, rejection: Result) -> None:
     harness.suspend(subject)
     assert decision(harness, "doctor-b", RECORD).why == "reader.suspended"
-    for sender in ("doctor-b", "gateway-b"):
-        assert harness.submit(sender, access("1", RECORD, cited=FOR_B)) == rejection
+    assert harness.submit("gateway-b", access("1", RECORD, cited=FOR_B)) == rejection
 
 
 def test_rejects_unknown_patients_and_records(harness: Harness) -> None:

@@ -442,5 +442,3 @@ def test_checks_requester_and_patient_of_a_request(harness: Harness) -> None:
     assert harness.submit("doctor-b", request("please", "nobody")).code == "patient.unknown"
     ended = request("please", until_ms=harness.next_block.timestamp_ms)
     assert harness.submit("doctor-b", ended).code == "validity.ended"
-    harness.suspend(person("doctor-b"))
-    assert harness.submit("doctor-b", request("please")).code == "access.reader_suspended"

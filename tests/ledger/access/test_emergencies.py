@@ -125,8 +125,6 @@ def test_only_clinicians_open_emergencies_for_registered_patients(harness: Harne
             "sender.wrong_kind", "actions[0].type"
         )
     assert harness.submit("doctor-b", emergency("x", "nobody")).code == "patient.unknown"
-    harness.suspend(person("doctor-b"))
-    assert harness.submit("doctor-b", emergency("crash")).code == "access.reader_suspended"
 
 
 def test_access_beyond_the_summary_requires_a_parameter(harness: Harness) -> None:

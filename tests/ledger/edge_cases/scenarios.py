@@ -64,6 +64,7 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
+    PrincipalBlock,
     PrincipalEnroll,
 )
 from ledger.schema.identity_change import (
@@ -236,8 +237,16 @@ def rekey(_: EdgeCaseHarness, __: str) -> Scenario:
 def enrolled_service(run: str) -> tuple[str, Step]:
     """Returns a service and the step in which hospital A enrolls it."""
     service = f"service {run}"
-    enrolled = PrincipalEnroll(person(service), "service", key(service).public, ENCRYPTION)
+    enrolled = PrincipalEnroll(
+        person(service), "service", key(service).public, ENCRYPTION, ("TREAT",)
+    )
     return service, by("hospital-a-admin", enrolled)
+
+
+def block_principal(_: EdgeCaseHarness, run: str) -> Scenario:
+    service, step = enrolled_service(run)
+    yield step
+    yield example("hospital-a-admin", PrincipalBlock(person(service), blocked=True))
 
 
 def delegate_leases(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -1090,6 +1099,7 @@ an approval that it waives."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
     rekey,
+    block_principal,
     delegate_leases,
     lease_key,
     register,

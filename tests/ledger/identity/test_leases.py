@@ -8,16 +8,15 @@ from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX
 from ledger.queries import sender_keys
 from ledger.schema.identity import (
-    BLOCKING,
     SIGNING_KEYS_MAX,
     KeyLease,
     KeyRotate,
     LeaseDelegate,
     LeasedKind,
     OrganizationRekey,
+    PrincipalBlock,
     PrincipalEnroll,
 )
-from ledger.state import decoded
 from tests.ledger.consent_harness import request
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
 from tests.support.encryption import hybrid_key
@@ -85,13 +84,13 @@ def test_leased_principal_cannot_get_a_permanent_key(harness: Harness) -> None:
         assert harness.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == code
 
 
-def test_administrator_can_block_a_leased_principal(harness: Harness) -> None:
+def test_blocked_principal_gets_no_lease(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada")) == OK
-    assert harness.submit("admin-a", KeyRotate(person("ada"), key("kept").public, None, 0)) == OK
-    view, now_ms = decoded(harness.state), harness.next_block.timestamp_ms
-    assert sender_keys(view, person("ada"), now_ms) == ()
-    assert BLOCKING.get(view, person("ada")) is not None, "this frees the emergency limit"
-    assert harness.submit("gateway-a", lease("ada")) == OK, "the provider decides who signs in"
+    assert harness.submit("admin-a", PrincipalBlock(person("ada"), blocked=True)) == OK
+    assert harness.submit("gateway-a", lease("ada")).code == "principal.blocked"
+    assert harness.submit("admin-a", PrincipalBlock(person("ada"), blocked=False)) == OK
+    assert sender_keys(harness.state, person("ada"), harness.timestamp_ms) == ()
+    assert harness.submit("gateway-a", lease("ada")) == OK
 
 
 def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -> None:

@@ -143,7 +143,6 @@ def test_naming_or_widening_needs_the_members_own_officer(
         ("expired", "custodians.not_proposed"),
         ("admin-a", "custodians.not_proposed"),
         (A, "custodians.not_proposed"),
-        ("auditor-a", "custodians.officer_suspended"),
         (W, "custodians.unusable"),
     ],
 )

@@ -2,8 +2,6 @@
 
 import { useState } from "preact/hooks";
 import { encodeAction } from "../lib/actions.js";
-import { hex, random } from "../lib/bytes.js";
-import { signingKey } from "../lib/crypto.js";
 import { rotation } from "../lib/key-replacement.js";
 import { Problem } from "../lib/problems.js";
 import { Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
@@ -75,9 +73,9 @@ async function othersOf(session, kinds) {
 
 /** @param {Props} props */
 function Steps(props) {
-  const { id, leased, isGateway } = props.principal;
-  if (leased) return html`<p class="notice">${t("account.principals.leased")}</p>`;
-  return html` ${isGateway ? html`<${Gateway} ...${props} />` : html`<${Block} ...${props} /><${NewCard} ...${props} />`}
+  const { id, kind, leased, isGateway } = props.principal;
+  const Lift = leased || kind === "app" ? Unblock : NewCard;
+  return html` ${isGateway ? html`<${Gateway} ...${props} />` : html`<${Block} ...${props} /><${Lift} ...${props} />`}
     <p><a href=${href("account/organization")}>${t("account.principals.organization")}</a></p>
     <${Details}><code>${id}</code><//>`;
 }
@@ -98,14 +96,16 @@ function Step({ name, action, ...form }) {
 }
 
 /** @param {Props} props */
-function Block({ session, principal }) {
-  async function block() {
-    const nobodys = hex(await signingKey(random(32)));
-    await session.submit([
-      rotation({ id: principal.id, signing_key: nobodys, encryption_key: null }),
-    ]);
-  }
+function Unblock({ session, principal }) {
+  const unblock = () =>
+    session.submit([{ type: "principal.block", principal: principal.id, blocked: false }]);
+  return html`<${Step} name="unblock" action=${unblock} />`;
+}
 
+/** @param {Props} props */
+function Block({ session, principal }) {
+  const block = () =>
+    session.submit([{ type: "principal.block", principal: principal.id, blocked: true }]);
   return html`<${Step} name="block" kind="danger" action=${block}>
     <${Choice} label=${t("account.principals.block.sure")} name="sure" required />
   <//>`;

@@ -6,5 +6,5 @@ import { Principals } from "./principals.js";
 
 /** @param {PageProps} props */
 export default function Services({ session }) {
-  return html`<${Principals} session=${session} page="services" kinds=${["service"]} />`;
+  return html`<${Principals} session=${session} page="services" kinds=${["service", "app"]} />`;
 }

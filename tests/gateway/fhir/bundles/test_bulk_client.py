@@ -14,8 +14,8 @@ from gateway.fhir.references import references
 from ledger.schema.record import RECORD
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
+from tests.gateway.fhir.bundles.test_export import enroll_at_b
 from tests.gateway.http.decision_table import Person
-from tests.gateway.http.exports import allow
 from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.gateway.http.helpers import save_wallets
 from tests.support.waiting import TIMEOUT_S
@@ -37,7 +37,7 @@ def register_key(harness: Harness, path: Path) -> list[str]:
     jwk = pytest.importorskip("jwcrypto.jwk")  # smart-fetch depends on it.
     key, client = (
         jwk.JWK.generate(kty="EC", crv="P-384"),
-        harness.b.staff["service"].principal.hex(),
+        harness.b.staff["study"].principal.hex(),
     )
     (path / "key.pem").write_bytes(key.export_to_pem(private_key=True, password=None))
     file = path / harness.b.member / "clients" / f"{client}.jwks.json"
@@ -79,7 +79,7 @@ async def test_smart_fetch_gets_exactly_the_consenting_patients_of_two_hospitals
     await harness.grant(liz, purposes=("HRESCH",))
     await harness.grant(treated)
     await harness.revoke(revoked, await harness.grant(revoked, purposes=("HRESCH",)))
-    allow(b, "HRESCH")
+    await enroll_at_b(harness, "study")
 
     process = await asyncio.create_subprocess_exec(
         *(CLIENT, "bulk", tmp_path / "study"),
@@ -111,7 +111,7 @@ async def test_smart_fetch_gets_exactly_the_consenting_patients_of_two_hospitals
     for record, _ in RECORD.scan(harness.solo.store.state):
         assert record[:16].hex() not in text
         assert record[16:].hex() not in text
-    assert b.gateway.exports.job_of(b.staff["service"].principal) is None, "the client deletes it"
+    assert b.gateway.exports.job_of(b.staff["study"].principal) is None, "the client deletes it"
 
     # The folder can be imported as it is, with the client's log, metadata and warnings in it.
     (tmp_path / "commands").mkdir()

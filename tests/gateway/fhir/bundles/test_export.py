@@ -175,7 +175,7 @@ async def test_research_files_do_not_lead_back_to_the_chain(harness: Harness) ->
     assert order != sorted("ABCDEF", key=lambda it: owners["ABCDEF".index(it)])
     assert await exported(b, CONSENTING) == found
     await enroll_at_b(harness, "study")
-    allow(b, "HRESCH", "study")
+    allow(b, "HRESCH")
     others = await exported(b, CONSENTING, who="study")
     assert types(others) == types(found)
     assert not {each["id"] for each in others} & {each["id"] for each in found}
@@ -258,7 +258,7 @@ async def enroll_at_b(harness: Harness, name: str) -> None:
     wallet = new_wallet("service", "hospital-b", harness.hospitals.random)
     harness.b.staff = {**harness.b.staff, name: wallet}
     builder = harness.builder(harness.b.staff["administrator"])
-    builder.enroll(card(wallet))
+    builder.enroll(card(wallet), ["HRESCH"])
     await harness.finish(builder)
 
 
@@ -416,17 +416,18 @@ async def test_a_data_period_limits_the_export(harness: Harness) -> None:
     assert notes(await exported(harness.b)) == ["within"]
 
 
-async def test_jobs_belong_to_one_listed_service_for_a_day(
+async def test_jobs_belong_to_one_service_for_a_day(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     b, path = harness.b, "/Patient/$export"
     await register(harness, "Ann", purposes=("HOPERAT",))
     await enroll_at_b(harness, "other")
-    assert (await b.get(path, **SERVICE)).reason == "export.not_listed"
-    b.gateway.exports.purposes = {it.principal: "HOPERAT" for it in b.staff.values()}
-    assert (await b.get(path)).reason == "export.not_listed", "people never export"
+    assert (await b.get(path, **SERVICE)).reason == "export.purpose"
+    allow(b, "HOPERAT")
+    assert (await b.get(path)).reason == "export.not_service", "people never export"
     for status, query, more in (
-        (403, "", {"headers": {"Purpose-Of-Use": "TREAT"}}),
+        (403, "", {"headers": {"Purpose-Of-Use": "ETREAT"}}),
+        (403, "", {"who": "other"}),
         (403, "?_type=Patient", {"scope": "system/Observation.rs"}),
         (400, "?_type=Unicorn", {}),
         (400, "?_since=yesterday", {}),

@@ -195,19 +195,6 @@ async def test_the_principal_has_to_be_on_the_ledger(registry: Registry) -> None
     assert await registry.opens(await registry.token(newcomer))
 
 
-@pytest.mark.guarantee("C4")
-async def test_disabling_a_principal_invalidates_its_registered_keys_tokens(
-    registry: Registry, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    clinician = registry.node.cast.clinician
-    registry.put(clinician, ec_jwk())
-    token = await registry.token(clinician)
-    assert await registry.opens(token)
-    monkeypatch.setattr("ledger.queries.sender_keys", lambda state, sender, at_ms: ())
-    assert not await registry.opens(token)
-    assert (await registry.sign_in(clinician)).code == "auth.not_verified"
-
-
 async def test_removing_a_key_invalidates_its_tokens(registry: Registry) -> None:
     clinician = registry.node.cast.clinician
     registry.put(clinician, ec_jwk(), rsa_jwk())
