@@ -19,7 +19,8 @@ from gateway.hl7v2.resources import PARENT, Converted, PatientNumber, Person
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import target_of
-from ledger.identity.persons import are_separated, joined_to, same_person, survivor
+from gateway.fhir.identity import to_record
+from ledger.identity.persons import are_separated, links_of, same_person, survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.state import DecodedState, decoded
@@ -119,12 +120,29 @@ def find_record(store: ResourceStore, converted: Converted, known: Known | None)
     ids = () if known is None else same_person(state, owner_of(known.record))
     key = (converted.type, converted.key_system, converted.key)
     found = _own_records(store, state, key, ids if converted.per_patient else (b"",))
-    own = [each for each in found if _person_of(state, each) in ids]
+    own = [each for each in found if owner_of(each) in ids]
     if found and not own:
         text = f"the key of this {converted.type} belongs to another patient; check the patient "
         text += "number and the number of the visit, order or document"
         raise Rejected(Problem("hl7v2.key_of_another_patient", text))
     return own[0] if own else None
+
+
+def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: bytes) -> set[bytes]:
+    """Returns the records with the keys of `resources`, and the results of such reports, that are
+    stored under a pseudonym from which `patient` was separated."""
+    links, index = links_of(decoded(store.chain.state), patient), store.record_index
+    found = {
+        record
+        for link in links
+        if link.kind == "separated"
+        for each in resources
+        for key in filter(None, (each.key, each.parent))
+        for record in index.own_with_identifier(each.type, each.key_system, key, link.other)
+    }
+    reports = index.entries([*found], "DiagnosticReport").values() if found else ()
+    results = (to_record(name) for it in reports for _, name in it.references.get("result", ()))
+    return found.union(filter(None, results))
 
 
 def descendants(store: ResourceStore, document: Converted, known: Known | None) -> set[bytes]:
@@ -150,15 +168,9 @@ def _own_records(
     index = store.record_index
     found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
     for record in found:
-        store.known_patients.check_moved(state, record)
         if not is_own(store, record):
             raise Busy("gateway.behind", "the gateway is still erasing or moving these records")
     return found
-
-
-def _person_of(state: DecodedState, record: bytes) -> bytes:
-    # A record that was written during a join is moved a little later than its Patient.
-    return survivor(state, joined_to(state, owner_of(record)) or owner_of(record))
 
 
 def differences(store: ResourceStore, record: bytes, pid: Converted) -> tuple[str, ...]:

@@ -81,11 +81,6 @@ class Inventory:
                 return plans
         return permissions.plans_of(owner)
 
-    def has_records(self, state: DecodedState, owner: bytes) -> bool:
-        """Returns whether `owner` has a record that is not deleted, erased or moved."""
-        scope, (samples, _) = SCOPE.get(state, owner), self._look(owner, ())
-        return any(scope is None or not is_erased(scope, each.category) for each in samples)
-
     def forget(self, owner: bytes) -> None:
         """Drops the cached list of the records of `owner`, so that the next request rebuilds it."""
         with self._lock:

@@ -55,6 +55,7 @@ from ledger.access.decision import author_of
 from ledger.access.task_queries import aliases_of
 from ledger.identity.persons import same_person
 from ledger.ids import OWNER_BYTES, owner_of
+from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
@@ -445,13 +446,15 @@ class RecordIndex:
 
 
 def _is_current(state: DecodedState, item: IndexItem) -> bool:
-    """Returns False if `item` was replaced or erased after decryption and must not be indexed."""
+    """Returns False if `item` must not be indexed, because it was replaced or erased after
+    decryption, or is an earlier version of a record that is being moved."""
     entry = queries.record(state, item.record)
     return (
         entry is not None
         and entry.version == item.version
         and not is_erased(scope_of(state, owner_of(item.record)), item.category)
         and not is_record_erased(state, item.record)
+        and not is_unfinished_copy(state, item.record)
     )
 
 

@@ -55,16 +55,7 @@ class KnownPatients:
     """Matches Patient resources to the hospital's existing patients. `systems` are the identifier
     systems of patient numbers. Synchronous methods are blocking."""
 
-    def __init__(
-        self,
-        chain: Chain,
-        persons: Persons,
-        systems: Iterable[str],
-        moved_height: Callable[[], int],
-    ) -> None:
-        """Joins and separations make the gateway move records to another pseudonym. The callback
-        `moved_height()` returns the block height up to which it has finished doing so."""
-        self._moved_height = moved_height
+    def __init__(self, chain: Chain, persons: Persons, systems: Iterable[str]) -> None:
         self._chain = chain
         self._persons = persons
         self._systems = frozenset(systems)
@@ -144,15 +135,6 @@ class KnownPatients:
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
-
-    def check_moved(self, state: DecodedState, record: bytes) -> None:
-        """Raises `Busy` if `record` belongs to a patient whose records a join is still moving,
-        because a write would find only some of them. A failed move does not block writes."""
-        link = join_of(state, owner_of(record))
-        if link is not None:
-            done = self._chain.header(self._moved_height())
-            if not done or done.timestamp_ms < link.linked_ms or is_record_erased(state, record):
-                raise Busy("patient.moving", "the patient's records are being moved after a join")
 
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if the demographics show that these are two different people."""
@@ -273,7 +255,6 @@ class KnownPatients:
         self, state: DecodedState, number: str
     ) -> Iterator[tuple[bytes, Demographics]]:
         for record, person in self._persons.patients_with_number(number):
-            self.check_moved(state, record)
             yield survivor(state, owner_of(record)), person
 
     def _retired(self, state: DecodedState, person: Demographics) -> Iterator[bytes]:
@@ -282,7 +263,6 @@ class KnownPatients:
         conflict with `person` is left out, because the number may have been reassigned."""
         for number in self.numbers(person):
             for each in self._persons.patients_who_had(number):
-                self.check_moved(state, each.record)
                 if not contradictions(person, *self._details(state, owner_of(each.record))):
                     yield each.record
 

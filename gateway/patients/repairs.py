@@ -5,15 +5,17 @@ separation lists are then copied to the other person's pseudonym, with all versi
 originals are erased. Choosing and moving them are both logged reads by the proposer. New IDs are
 derived from the old ones, so references stay valid even if a move is interrupted.
 
-A join moves all of this organization's records, even those written later to the old pseudonym.
+A move takes as many bounded steps as it needs. A record stays in use under its old ID, and its copy
+stays hidden, until the step that copies its last version. Merges and joins move nothing.
 """
 
 import hmac
 import logging
+from collections import deque
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import InvalidMessage, Rejected
@@ -29,7 +31,7 @@ from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
 from gateway.patients.persons import Persons
 from gateway.records.permissions import Requester
-from gateway.records.reading import AuditedReader, Opened
+from gateway.records.reading import WHOLE_BYTES_MAX, AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
 from ledger import queries
 from ledger.access.decision import Actor
@@ -47,6 +49,7 @@ from ledger.identity.persons import (
 from ledger.identity.proxies import check_registered
 from ledger.ids import SUFFIX_BYTES, counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
+from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.identity_change import (
     CORRECTIONS_MAX,
@@ -56,7 +59,7 @@ from ledger.schema.identity_change import (
     PatientJoin,
     Signer,
 )
-from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.person import MOVE_VERSIONS_MAX, MOVED, MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
 from ledger.state import decoded
 from ledger.succession import acting_for
@@ -67,8 +70,8 @@ IDS_KEY: Final = b"moved"
 RECORDS_MAX: Final = 65_536
 """The maximum number of records of one pseudonym that a separation examines, which limits its
 memory. Any further records stay where they are, and are reported as unclear."""
-_CHUNK_VERSIONS: Final = 128
-"""The record versions to move per transaction. One record's versions are never split up."""
+_CHUNK_VERSIONS: Final = MOVE_VERSIONS_MAX
+"""The maximum number of record versions that are read or copied in one step."""
 
 _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
 
@@ -97,6 +100,15 @@ class _Record:
         return [(self.id, each.version) for each in self.versions if not each.retracted]
 
 
+class _Move(NamedTuple):
+    """A completed separation. `actor` proposed it. `ids` maps the old IDs of records and of the
+    patient to new ones, for all separations between the same two people."""
+
+    change: bytes
+    actor: bytes
+    ids: Mapping[bytes, bytes]
+
+
 class PatientRepairs:
     """Proposes merges, separations and joins on behalf of staff. It is also the block consumer that
     moves records to their new pseudonym.
@@ -106,7 +118,7 @@ class PatientRepairs:
     """
 
     name = "moves"
-    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
+    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS
 
     def __init__(
         self,
@@ -122,6 +134,7 @@ class PatientRepairs:
         self._reader = reader
         self._writer = writer
         self._proposing = Turns()
+        self._moving = Turns()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None, token: bytes) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
@@ -163,7 +176,7 @@ class PatientRepairs:
         return None
 
     async def join(self, patient: bytes, into: bytes, actor: bytes, token: bytes) -> bytes:
-        """Proposes to move this hospital's records about `patient` to `into`, the same person's
+        """Proposes to link this hospital's pseudonym `patient` to `into`, the same person's
         pseudonym from another hospital. Returns the ID of the identity change.
 
         Raises `AnotherPerson` if the two hospitals' Patient records do not match, or `ReadError` if
@@ -187,9 +200,7 @@ class PatientRepairs:
         found = await anext(self._patients(actor, theirs, required=False), None)
         card = [it for _, it in found or ()]
         current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
-        # A join that is repeated for the remaining records may have no Patient left to compare.
-        is_repeated = joined_to(decoded(self._chain.state), patient) == into
-        for one in current or ([] if is_repeated else [{}]):
+        for one in current or [{}]:
             differing = [unproven(one, other, now_ms) for other in card or [{}]]
             if all(differing):
                 raise AnotherPerson(min(differing, key=len))
@@ -208,7 +219,9 @@ class PatientRepairs:
         """Reads `records` on behalf of `actor`, oldest first, and yields the Patient resources
         among them in batches. Records that `actor` may not read are skipped, unless `required` is
         true. Raises `ReadError`."""
-        for chunk in _chunks(sorted(records, key=lambda each: each.versions[0].timestamp_ms)):
+        ordered = sorted(records, key=lambda each: each.versions[0].timestamp_ms)
+        for start in range(0, len(ordered), _CHUNK_VERSIONS):
+            chunk = ordered[start : start + _CHUNK_VERSIONS]
             ids = {each.id: each for each in chunk}
             last = [each.sealed()[-1] for each in chunk]
             opened = await self._read(actor, last, ids if required else ())
@@ -290,57 +303,123 @@ class PatientRepairs:
         return change, proposal.other
 
     def wants(self, block: FollowedBlock) -> bool:
-        present = {type(each.action) for each in block.actions}
-        return bool(present & IDENTITY_ACTIONS or self._late_joins(block))
-
-    def _late_joins(self, block: FollowedBlock) -> set[bytes]:
-        """Returns the IDs of the completed joins that must move more records, because in `block`
-        this gateway wrote to a pseudonym whose records had already been moved away."""
-        state, own = decoded(self._chain.state), self._chain.wallet.principal
-        owners = {
-            owner_of(each.action.record)
-            for each in block.actions
-            if each.sender == own and isinstance(each.action, RecordPut | RecordAmend)
-        }
-        return {link.change for each in owners if (link := join_of(state, each))}
+        return any(type(each.action) in IDENTITY_ACTIONS for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Moves records to their new pseudonym for each completed separation or join that `block`
-        affects."""
+        """Moves the records of each completed separation that `block` affects."""
         in_thread, state = self._chain.in_thread, decoded(self._chain.state)
-        changes = await in_thread(lambda: {*changes_in(state, block), *self._late_joins(block)})
-        for change in sorted(changes):
+        for change in await in_thread(lambda: sorted({*changes_in(state, block)})):
             entry = IDENTITY_CHANGE.get(state, change)
-            if entry is None or entry.status != "completed":
+            if entry is None or not self._moves_records(entry):
                 continue
-            remaining = partial(self._remaining, entry)
-            if entry.kind == "join" and entry.organization == self._chain.member:
-                remaining = partial(self._remaining_of_join, change, entry)
-            elif not entry.records:
-                continue
-            records, ids = await in_thread(remaining)
-            for chunk in _chunks(records):
-                try:
-                    await self._move(change, entry.proposer.principal, chunk, ids)
-                except Unavailable as unavailable:
-                    raise Busy(unavailable.code, unavailable.cause) from None
+            move = await in_thread(partial(self._move_for, change, entry))
+            records = await in_thread(partial(self._in_order, entry))
+            # Long histories go ahead, so that a feed never waits for more than a last step.
+            for record in records:
+                await self._copy_history(move, record)
+            await self._move(move, records)
+            for record in records:
+                await self._erase_rest(change, record, move.ids[record])
 
-    def _remaining(self, entry: IdentityChangeEntry) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that the separation `entry` still has to move to the second person,
-        and a map from old to new IDs for rewriting references. The map covers all separations
-        between the same two people."""
+    async def move_now(self, records: Collection[bytes], to: bytes) -> list[bytes]:
+        """Moves those of `records` that a completed separation assigns to the pseudonym `to`, ahead
+        of their turn, so that a feed can update them. Returns the old IDs of the moved records.
+        Raises `Rejected`, `NoQuorum`, `Busy` or `ReadError`."""
+        in_thread = self._chain.in_thread
+        for patient in set(map(owner_of, records)):
+            for change, entry in await in_thread(partial(self._changes, patient, "separation")):
+                listed = [each for each in records if each in entry.records]
+                if listed and entry.patients[1] == to and self._moves_records(entry):
+                    await self._move(await in_thread(partial(self._move_for, change, entry)), listed)
+        return [each for each in records if is_record_erased(decoded(self._chain.state), each)]
+
+    def _moves_records(self, entry: IdentityChangeEntry) -> bool:
+        is_own = entry.organization == self._chain.member
+        return is_own and entry.status == "completed" and bool(entry.records)
+
+    def _move_for(self, change: bytes, entry: IdentityChangeEntry) -> _Move:
         patient, other = entry.patients[:2]
-        listed = set(entry.records)
-        records = [each for each in self._records(patient) if each.id in listed]
-        if not records or not are_separated(decoded(self._chain.state), patient, other):
-            return [], {}
-        self._check_not_held(patient)
-        for _, each in self._changes(patient, "separation"):
-            if each.patients[1] == other and each.status != "withdrawn":
-                listed.update(each.records)
-        # A record with more versions than fit in a transaction must not hold up the others.
-        records.sort(key=lambda each: len(each.versions))
-        return records, {each: self._moved_id(each, other) for each in listed} | {patient: other}
+        ids = {
+            record: self._moved_id(record, other)
+            for _, each in self._changes(patient, "separation")
+            if each.patients[1] == other and each.status != "withdrawn"
+            for record in each.records
+        }
+        return _Move(change, entry.proposer.principal, ids | {patient: other})
+
+    def _in_order(self, entry: IdentityChangeEntry) -> list[bytes]:
+        """Returns the records of a separation with the Patients first, so that new data for their
+        numbers reaches the right person while the rest is moving."""
+        patients = dict(self._persons.patients_of(entry.patients[0]))
+        return sorted(entry.records, key=lambda each: each not in patients)
+
+    def _uncopied(self, move: _Move, record: bytes) -> range:
+        """Returns the numbers of the versions of `record` that have yet to be copied."""
+        state, new = decoded(self._chain.state), move.ids[record]
+        old, copy = RECORD.get(state, record), RECORD.get(state, new)
+        is_due = are_separated(state, owner_of(record), owner_of(new))
+        if old is None or not is_due or is_record_erased(state, record):
+            return range(0)
+        return range(1 if copy is None else copy.version + 1, old.version + 1)
+
+    async def _copy_history(self, move: _Move, record: bytes) -> None:
+        """Copies earlier versions of `record` until the rest fits in one step."""
+        uncopied = partial(self._uncopied, move, record)
+        while len(await self._chain.in_thread(uncopied)) > _CHUNK_VERSIONS:
+            if not await self._step(move, deque([record])):
+                return
+
+    async def _move(self, move: _Move, records: Iterable[bytes]) -> None:
+        waiting = deque(records)
+        while waiting:
+            # A copied record is checked again, because it may have more versions by now.
+            waiting += await self._step(move, waiting)
+
+    async def _step(self, move: _Move, waiting: deque[bytes]) -> list[bytes]:
+        """Takes records from the front of `waiting` and copies their next versions in one
+        transaction. Returns the IDs of those that the proposer could read."""
+        async with self._moving:
+            parts = await self._chain.in_thread(partial(self._next_parts, move, waiting))
+            try:
+                return await self._copy(move, parts) if parts else []
+            except Unavailable as unavailable:
+                raise Busy(unavailable.code, unavailable.cause) from None
+
+    def _next_parts(self, move: _Move, waiting: deque[bytes]) -> list[_Record]:
+        """Takes as many records from `waiting` as fit in one step, and returns the versions of each
+        to copy. Only the first record may be copied in part."""
+        chain, limits = self._chain, self._chain.parameters()
+        # Each record takes one more action for the move itself.
+        room = min(_CHUNK_VERSIONS, limits.actions_max // 2, limits.attachments_max)
+        room_bytes = WHOLE_BYTES_MAX
+        parts: list[_Record] = []
+        while waiting and room > 0:
+            record = waiting[0]
+            if numbers := self._uncopied(move, record):
+                self._check_not_held(owner_of(record))
+                with chain.snapshot() as state:
+                    versions = queries.record_versions(state, record, room, numbers[0] - 1)
+                sizes = [it for it in accumulate(map(chain.content_size, versions)) if it <= room_bytes]
+                if parts and (numbers[-1] > room or len(sizes) < len(numbers)):
+                    break
+                parts.append(_Record(record, versions[: len(sizes) or 1]))
+                room -= numbers[-1]  # Erasing the versions that were copied earlier counts too.
+                room_bytes -= max(sizes, default=room_bytes)
+            waiting.popleft()
+        return parts
+
+    async def _erase_rest(self, change: bytes, record: bytes, new: bytes) -> None:
+        """Erases the versions of `record` that remain after it has moved to the ID `new`."""
+
+        def next_step() -> RecordMove | None:
+            state = decoded(self._chain.state)
+            old, moved = RECORD.get(state, record), MOVED.get(state, new)
+            if old is None or moved is None or not moved.unerased:
+                return None
+            return RecordMove(change, None, record, old.version, new)
+
+        while step := await self._chain.in_thread(next_step):
+            await self._chain.commit_actions(step)
 
     def _moved_id(self, record: bytes, owner: bytes) -> bytes:
         """Returns the ID that `record` gets when it moves to the pseudonym `owner`.
@@ -351,27 +430,6 @@ class PatientRepairs:
         digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
         chosen = digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:]
         return new_record_id(owner, chosen, self._chain.owner)
-
-    def _remaining_of_join(
-        self, change: bytes, entry: IdentityChangeEntry
-    ) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that a join still has to move, and a map from old to new record IDs
-        for rewriting references, which includes the records already moved. `change` is the join's
-        ID, and `entry` is its ledger entry."""
-        state, (patient, into) = decoded(self._chain.state), entry.patients[:2]
-        link, owners = join_of(state, patient), same_person(state, patient)
-        if link is None or link.change != change:
-            return [], {}
-        ids = dict.fromkeys(owners, into)
-        records = [one for each in owners for one in self._records(each)]
-        with self._chain.snapshot() as snapshot:
-            for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
-                ids[old] = self._moved_id(old, into)
-        for each in {owner_of(record.id) for record in records}:
-            self._check_not_held(each)
-        # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.
-        last = {record for each in owners for record, _ in self._persons.patients_of(each)}
-        return sorted(records, key=lambda each: (each.id in last, len(each.versions))), ids
 
     def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
         with self._chain.snapshot() as state:
@@ -395,6 +453,7 @@ class PatientRepairs:
                 for record, entry in RECORD.scan(state, patient)
                 if entry.organization in (authors or {self._chain.member})
                 and not is_record_erased(state, record)
+                and not is_unfinished_copy(state, record)
             ]
 
     async def _read(
@@ -412,18 +471,18 @@ class PatientRepairs:
                 raise outcome
         return opened
 
-    async def _move(
-        self, change: bytes, actor: bytes, records: Sequence[_Record], ids: Mapping[bytes, bytes]
-    ) -> None:
-        """Moves `records` to another pseudonym for the identity change `change`. It reads all their
-        versions on behalf of `actor`, copies them, and erases the originals. `ids` maps old record
-        IDs to new ones."""
-        opened = await self._read(actor, [one for each in records for one in each.sealed()])
-        readable = [each for each in records if opened.keys() >= set(each.sealed())]
+    async def _copy(self, move: _Move, records: Sequence[_Record]) -> list[bytes]:
+        """Reads the given versions of `records` on behalf of the proposer, and copies them. Returns
+        the IDs of the records that could be read."""
+        change, actor, ids = move
+        # A move cites a read even if only a retraction is left to copy.
+        reads = {it.id: it.sealed() or [(it.id, it.versions[0].version - 1)] for it in records}
+        opened = await self._read(actor, [one for each in reads.values() for one in each])
+        readable = [each for each in records if opened.keys() >= set(reads[each.id])]
         if len(readable) < len(records):
             _LOG.warning("some records were not moved because the proposer may no longer read them")
         if not readable:
-            return
+            return []
         destinations = await self._chain.in_thread(
             lambda: {
                 it.name: self._destination(ids[it.record], it.record, it.name.category)
@@ -443,11 +502,13 @@ class PatientRepairs:
                         draft.amend(destination, new, version.entry.version, content)
                 if last.retracted:
                     draft.retract(new, last.version)
-                if version.access is None:  # The read is only in the local log so far.
+                access = opened[reads[record.id][-1]].access
+                if access is None:  # The read is only in the local log so far.
                     raise NoQuorum(submitted=False)
-                draft.builder.add(RecordMove(change, version.access, record.id, last.version, new))
+                draft.builder.add(RecordMove(change, access, record.id, last.version, new))
 
         await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
+        return [each.id for each in readable]
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
         """Returns the owner and category to write to when the record `old` in `category` moves to
@@ -457,19 +518,6 @@ class PatientRepairs:
         if general is not None and general.name.category == category:
             return Destination(other)
         return Destination(other, counterpart(category, patient, other))
-
-
-def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
-    """Splits `records`, in order, into one batch per transaction. A record with many versions gets
-    its own batch, which may still be too large."""
-    chunk: list[_Record] = []
-    for each in records:
-        if chunk and sum(len(one.versions) for one in (*chunk, each)) > _CHUNK_VERSIONS:
-            yield chunk
-            chunk = []
-        chunk.append(each)
-    if chunk:
-        yield chunk
 
 
 def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:

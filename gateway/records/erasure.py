@@ -20,6 +20,8 @@ from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.consortium import OBJECT_STORE, StorageDeclare
+from ledger.records.scopes import is_record_erased
+from ledger.state import decoded
 from ledger.schema.person import RecordMove
 from ledger.state import decoded
 from node.backend import Busy, CopiesRemainError
@@ -82,7 +84,9 @@ class Eraser(BlockConsumer):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
-        moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
+        steps = (each.action for each in block.actions if isinstance(each.action, RecordMove))
+        state = decoded(self._chain.state)
+        moved = [each for each in steps if each.access and is_record_erased(state, each.record)]
         if moved:
             # Wait for the index, or a feed could register a moved Patient's number again.
             with suppress(Busy):

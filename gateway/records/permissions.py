@@ -27,6 +27,7 @@ from ledger.access.decision import (
 )
 from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of, restricted_category
+from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import BasisKind, Cited, Purpose
@@ -251,6 +252,8 @@ class Permissions:
         target = target_of(self._state, record)
         if entry is None or target is None or self.hides(record):
             raise Unknown
+        if is_unfinished_copy(self._state, record):
+            raise Unknown
         basis = self._basis(target)
         content = entry.content
         if content is None:
@@ -293,7 +296,7 @@ class Permissions:
 
     def _plan_in(self, group: Group, record: bytes, entry: RecordEntry) -> ReadPlan | None:
         if group.permit:
-            if is_record_erased(self._state, record):
+            if is_record_erased(self._state, record) or is_unfinished_copy(self._state, record):
                 return None
             basis = _cited(group.decision)
             return ReadPlan(

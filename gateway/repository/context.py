@@ -39,8 +39,7 @@ class OmittedRecords:
     - `undecided`: some consents have not been evaluated yet.
     - `unconfirmed`: the node may have missed the revocation of a consent.
     - `unopened`: the patient may have records that this gateway has not indexed.
-    - `joined`: the search names a pseudonym whose records a join moves to another pseudonym.
-    - `unmoved`: the search names a join's destination, and some records have not arrived yet.
+    - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
     - `changed`: earlier pages of the result are out of date.
     """
 
@@ -48,8 +47,7 @@ class OmittedRecords:
         self.undecided = False
         self.unconfirmed = False
         self.unopened = False
-        self.joined = False
-        self.unmoved = False
+        self.withheld = False
         self.changed = False
         self._errors: dict[bytes, ReadError] = {}
 
@@ -93,13 +91,9 @@ class OmittedRecords:
             text = "no known patient has these details, or some records were not searched"
             fix = "find the Patient first, then search by their id"
             yield _incomplete(text, fix, "http.query")
-        if self.joined:
-            text = "this patient was joined to the id on their card, and records have moved there"
-            fix = "search by the id on the card, or by the patient's number once the move is done"
-            yield _incomplete(text, fix, "http.query")
-        if self.unmoved:
-            text = "an earlier id of this patient has records that have not moved to this one"
-            fix = "search again later; if this persists, ask the hospital that proposed the join"
+        if self.withheld:
+            text = "this person has records under a linked id that the reader may not see"
+            fix = "ask the patient for access, or open an emergency for the id on their card"
             yield _incomplete(text, fix, "http.query")
         if self.changed:
             text = "the results changed while they were read, so these pages may lack a resource"

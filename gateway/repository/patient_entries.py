@@ -98,7 +98,6 @@ class PatientEntries:
     def person(self, owner: bytes) -> bytes | None:
         if queries.organization_of_owner(self._state, owner) is not None:
             return None
-        self._store.known_patients.check_moved(self._state, owner)
         return survivor(self._state, owner)
 
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:

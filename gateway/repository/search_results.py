@@ -131,7 +131,7 @@ def check_not_separated(context: Context, patient_id: str) -> None:
     if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
         return
     # The tombstone of a moved record has its new id, and that of an erased one has a case id.
-    is_kept = owner_of(tombstone.erasure) in {owner_of(record), joined_to(state, owner_of(record))}
+    is_kept = owner_of(tombstone.erasure) == owner_of(record)
     if not is_kept and not context.permissions(state).hides(record):
         raise Erased
 

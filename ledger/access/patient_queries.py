@@ -322,7 +322,7 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
     for record, _ in MOVED.scan(state, patient):
         now = target_of(state, record)
         entry = MOVED.get(state, record)
-        while entry is not None:
+        while entry is not None and entry.moved_ms is not None:
             before = target_of(state, entry.record)
             first = RECORD_VERSION.get(state, entry.record, 1)
             first = first or RECORD.get(state, entry.record)

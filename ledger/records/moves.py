@@ -13,7 +13,7 @@ from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TombstoneEntry
 from ledger.schema.consent import ACCESS, AccessedContent
 from ledger.schema.identity_change import IDENTITY_CHANGE, IdentityChangeEntry
-from ledger.schema.person import MOVED, MovedEntry, RecordMove
+from ledger.schema.person import MOVE_VERSIONS_MAX, MOVED, MovedEntry, RecordMove
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -35,72 +35,84 @@ def check_movable(
             raise Rejected("record.not_readable", field)
 
 
-def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:
-    """Returns True if the completed separation or join `entry`, whose id is `change`, is still in
-    effect and requires `record` to be moved."""
-    if entry.kind == "join":
-        link = persons.join_of(state, owner_of(record))
-        return link is not None and link.change == change
-    return record in entry.records and persons.are_separated(state, *entry.patients[:2])
+def is_unfinished_copy(state: EntryReader, record: bytes) -> bool:
+    """Returns True if `record` has only the earlier versions of a record that is being moved."""
+    moved = MOVED.get(state, record)
+    return moved is not None and moved.moved_ms is None
 
 
 def move(request: Request, action: RecordMove) -> None:
-    """Erases a record that was filed under the wrong patient id, after its author has written a
-    copy under the right one."""
+    """Takes one step of replacing a record that was filed under the wrong patient id with its
+    author's copy under the right one."""
     old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
+    moved = MOVED.get(request.state, action.to)
+    if action.access is None:
+        if moved is None or not moved.unerased or moved.record != action.record:
+            raise Rejected("record.not_copied", "to")
+        if action.version != old.version:
+            raise Rejected("record.not_copied", "version")
+        _erase_versions(request, action, old, moved)
+        return
     change = IDENTITY_CHANGE.get(request.state, action.change)
     patient, other = owner_of(action.record), owner_of(action.to)
     if (
         change is None
         or change.status != "completed"
         or change.patients[1:2] != (other,)  # A change of keys may name only one patient.
-        or not _assigns(request.state, action.change, change, action.record)
+        or action.record not in change.records
+        or not persons.are_separated(request.state, patient, other)
     ):
         raise Rejected("record.not_separated", "change")
     check_movable(request, change, (action.record,), "record")
-    _check_logged(request, action, change)
+    _check_logged(request, action.access, action.record, change)
     if is_record_erased(request.state, action.to):
         raise Rejected("scope.erased", "to")
-    if not old.version == new.version == action.version or old.retracted != new.retracted:
+    is_whole = action.version == old.version
+    if not new.version == action.version <= old.version:
         raise Rejected("record.not_copied", "version")
-    if MOVED.get(request.state, action.to) is not None:
+    if new.retracted != (is_whole and old.retracted):
+        raise Rejected("record.not_copied", "version")
+    is_taken = moved is not None and moved.record != action.record
+    if is_taken or is_unfinished_copy(request.state, action.record):
         raise Rejected("record.not_copied", "to")
+    if not is_whole:
+        MOVED.put(request.state, action.to, entry=MovedEntry(action.record, None, 0))
+        return
     if is_restricted(request.state, action.record) and not is_restricted(request.state, action.to):
         raise Rejected("record.restricted", "to")
-    if is_held(request.state, patient, None):
+    moved = MovedEntry(action.record, request.block.timestamp_ms, old.version)
+    _erase_versions(request, action, old, moved)
+    ERASED_RECORD.put(request.state, action.record, entry=TombstoneEntry(action.to))
+
+
+def _erase_versions(
+    request: Request, action: RecordMove, old: RecordEntry, moved: MovedEntry
+) -> None:
+    """Erases the newest remaining versions of a moved record, whose last version is `old`."""
+    if is_held(request.state, owner_of(action.record), None):
         raise Rejected("erasure.on_hold", "record")
-    tombstone = TombstoneEntry(action.to)
-    ERASED_RECORD.put(request.state, action.record, entry=tombstone)
-    for content in ciphertexts(request.state, action.record, old):
-        set_tombstone(request, content, tombstone)
-    moved = MovedEntry(action.record, request.block.timestamp_ms)
-    MOVED.put(request.state, action.to, entry=moved)
+    left = max(0, moved.unerased - MOVE_VERSIONS_MAX)
+    for version in range(left + 1, moved.unerased + 1):
+        entry = RECORD_VERSION.get(request.state, action.record, version) or old
+        if entry.content is not None:
+            set_tombstone(request, entry.content.ciphertext, TombstoneEntry(action.to))
+    MOVED.put(request.state, action.to, entry=MovedEntry(moved.record, moved.moved_ms, left))
 
 
-def _check_logged(request: Request, action: RecordMove, change: IdentityChangeEntry) -> None:
-    """Rejects the record move `action` unless it cites a logged read of the record by the proposer
-    of the separation or join `change`."""
-    access = ACCESS.get(request.state, action.access)
-    target = target_of(request.state, action.record)
+def _check_logged(request: Request, cited: bytes, record: bytes, change: IdentityChangeEntry) -> None:
+    """Rejects a move unless the access `cited` is a logged read of `record` by the proposer of the
+    separation `change`."""
+    access = ACCESS.get(request.state, cited)
+    target = target_of(request.state, record)
     assert target is not None, "an existing record must have a category"
     if (
         access is None
         or access.flagged
-        or (owner_of(action.access), access.actor) != (target.patient, change.proposer.principal)
+        or (owner_of(cited), access.actor) != (target.patient, change.proposer.principal)
         or AccessedContent(target.category, target.author) not in access.contents
-        or (access.records and action.record not in access.records)
+        or (access.records and record not in access.records)
     ):
         raise Rejected("record.move_not_logged", "access")
-
-
-def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
-    """Yields the ciphertext hashes of all versions of `record`. `current` is its latest version."""
-    for version in range(1, current.version):
-        earlier = RECORD_VERSION.get(state, record, version)
-        if earlier is not None and earlier.content is not None:
-            yield earlier.content.ciphertext
-    if current.content is not None:
-        yield current.content.ciphertext
 
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:

@@ -5,10 +5,12 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import MemberId, Milliseconds, PrincipalId, RecordId
+from chain.types import MemberId, Milliseconds, PrincipalId, RecordId, Unsigned
 from ledger.schema.fields import AccessId, CaseId, Version
 from ledger.schema.table import Table, binary
 
+MOVE_VERSIONS_MAX: Final = 128
+"""The maximum number of versions that one step of a move erases."""
 MOVED_RECORDS_MAX: Final = 1_024
 MovedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=MOVED_RECORDS_MAX)]
 """A sorted list of distinct records that a separation moves."""
@@ -48,17 +50,20 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 
 
 class RecordMove(Record, frozen=True, tag="record.move"):
-    """Erases the original of a record that a separation or join moves to another patient.
+    """Takes one step of moving a record to another patient after the separation `change`.
 
-    The identity change `change` must be complete, and the author must have copied all versions, up
-    to `version`, to the new record `to`. `access` is a logged read of the record by the change's
-    proposer, who must still be permitted to read it.
+    The author has copied the versions up to `version` to the new record `to`. If the record has
+    later ones, the copy is marked as unfinished. Otherwise it replaces the original. `access` is a
+    logged read of the record by the change's proposer, who must still be permitted to read it.
+
+    One step erases at most `MOVE_VERSIONS_MAX` of the original's versions. Further steps, which
+    have no `access`, erase the rest.
 
     Sender: the gateway of the author's organization.
     """
 
     change: CaseId
-    access: AccessId
+    access: AccessId | None
     record: RecordId
     version: Version
     to: RecordId
@@ -102,13 +107,18 @@ class PatientLinksEntry(Record, frozen=True):
 
 
 class MovedEntry(Record, frozen=True):
-    """A record's id before it moved to another patient. Earlier accesses refer to that id."""
+    """A record's id before it moved to another patient. Earlier accesses refer to that id.
+
+    `moved_ms` is None while the copy lacks versions. `unerased` is the number of the original's
+    versions, counted from the first, whose ciphertext has yet to be erased.
+    """
 
     record: RecordId
-    moved_ms: Milliseconds
+    moved_ms: Milliseconds | None
+    unerased: Unsigned
 
 
 PATIENT_LINKS: Final = Table("patient-links/", PatientLinksEntry, binary("patient"))
 """Links between patients that were merged, separated or joined."""
 MOVED: Final = Table("moved-record/", MovedEntry, binary("record"))
-"""The id that each record had before a separation or join moved it to another patient."""
+"""The id that each record had before a separation moved it to another patient."""

@@ -19,7 +19,7 @@ class SearchItem:
 
     `id` is the FHIR id if it differs from the record id in hex, as for a Consent built from the
     ledger. `updated_ms` is the block time of this version. `public` means that the owner is an
-    organization, and `moved` that a join or separation copied this version from an older one.
+    organization, and `moved` that a separation copied this version from an older one.
     """
 
     record: bytes

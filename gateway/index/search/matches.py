@@ -44,7 +44,7 @@ class _Plan(NamedTuple):
 class Matches:
     """The resources that match `query` and that the reader may see. On later pages (if `position`
     is given), resources written since the first page are excluded, unless they are older records
-    that a join or separation has moved to another pseudonym."""
+    that a separation has moved to another pseudonym."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements

@@ -404,44 +404,6 @@ async def test_moved_visit_belongs_to_the_other_person(ward: Ward) -> None:
     assert await ward.send(adt("A03", 2, pid(), "V1")) == "AE hl7v2.key_of_another_patient"
 
 
-@pytest.mark.long
-@pytest.mark.threads
-async def test_messages_during_a_join_wait_and_then_follow_the_card(
-    ward: Ward, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    card, harness = await with_keys(ward), ward.harness
-    ward.intake, allergy = harness.b.gateway.intake, "AL1|1|DA|PEN^Penicillin"
-    await ward.accept(adt("A01", 1, pid(), "V1", allergy), oru(2, pid(), "O1", K="1"))
-    (guest,) = {record[:16] for record in ward.versions()} - {card}
-    await harness.grant(harness.wallet(card))
-    pair = {"patient": guest.hex(), "into": card.hex()}
-    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
-    later = [adt("A03", 3, pid(), "V1", allergy), oru(4, pid(), "O1", K="2", N="3")]
-    write, answers = harness.b.gateway.writer.write, []
-
-    async def write_and_receive(*arguments: Any, **options: Any) -> Any:
-        written = await write(*arguments, **options)
-        with monkeypatch.context() as patch:
-            patch.setattr(harness.b.gateway.writer, "write", write)
-            answers.extend(await asyncio.gather(*map(ward.send, later), return_exceptions=True))
-        return written
-
-    with monkeypatch.context() as moving:
-        moving.setattr(repairs, "_CHUNK_VERSIONS", 2)
-        moving.setattr(harness.b.gateway.writer, "write", write_and_receive)
-        await approve(harness, change)
-        await agree(harness, change)
-        for _ in range(2):
-            await harness.settled()
-    assert [type(each) for each in answers[:-2]] == [Busy] * 4
-    # After the last transaction, the answer depends on whether the index has seen it yet.
-    assert all(isinstance(each, Busy) or each == "AA" for each in answers[-2:]), answers
-    await ward.accept(*later)
-    assert [record[:16] for record in ward.versions()] == [card] * 7
-    found = (await harness.b.get(f"/Observation?patient={card.hex()}")).resources
-    assert sorted(each["valueString"] for each in found) == ["2", "3"]
-
-
 @pytest.mark.threads
 async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
     stub = oru(5, pid(name="Bell"), "O1", K="1")

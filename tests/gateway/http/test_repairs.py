@@ -8,6 +8,7 @@ import pytest
 
 from client.crypto.category import CategoryName
 from client.fhir_json import canonical
+from gateway.core.contents import ciphertexts
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.patients import repairs
 from ledger import queries
@@ -389,15 +390,24 @@ async def test_large_separation_becomes_several_changes_and_keeps_its_references
     assert (await harness.a.get(f"/{moved['subject']['reference']}")).status == 200
 
 
-async def test_record_with_too_many_versions_keeps_no_other_from_moving(harness: Harness) -> None:
+@pytest.mark.parametrize(
+    ("count", "is_deleted"), [(256, True), pytest.param(1_560, False, marks=pytest.mark.long)]
+)
+async def test_long_history_moves_in_steps(harness: Harness, count: int, is_deleted: bool) -> None:
     father, _, made = await shared(harness)
     long, short = sorted(made.values())
-    actions_max = harness.a.gateway.chain.parameters().actions_max
-    await rewrite(harness.a, long, observation(f"Patient/{father}"), actions_max)
+    await rewrite(harness.a, long, observation(f"Patient/{father}"), count)
+    if is_deleted:
+        await harness.a.gateway.writer.retract(bytes.fromhex(long), count + 1)
     body = {"patient": father[:32], "other": None, "records": [long, short]}
     other = (await repaired(harness, "separate", body)).document["other"]
-    assert len((await harness.a.get(f"/Observation?patient={other}")).resources) == 1
-    assert harness.a.gateway.failures.document()["count"]
+    assert not harness.a.gateway.failures.document()["count"]
+    assert len((await harness.a.get(f"/Observation?patient={other}")).resources) == 2 - is_deleted
+    state = harness.solo.store.state
+    copies = [(it.version, it.retracted) for _, it in RECORD.scan(state, bytes.fromhex(other))]
+    assert sorted(copies) == [(1, False), (count + is_deleted, is_deleted)]
+    originals = ciphertexts(queries.record_versions(state, bytes.fromhex(long), count))
+    assert not any(map(harness.solo.attachments.has, originals))
 
 
 async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
