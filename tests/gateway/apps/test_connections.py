@@ -290,18 +290,23 @@ async def test_a_connection_ends_with_its_listing_term_key_or_patient(
     assert stored() == 0
 
 
-async def test_a_merge_neither_breaks_nor_widens_a_connection(
+async def test_a_connection_covers_a_merged_record(
     harness: Harness, app: App, liz: Wallet
 ) -> None:
     me, tokens = liz.principal.hex(), await app.connect(liz, await app.permit(liz))
     other = (await harness.a.post("/Patient", patient("Liz", "Duplicate"))).document["id"][:32]
     assert (await repaired(harness, "merge", {"patient": other, "into": me})).status == 200
-    for path in (f"/Patient/{me}/$everything", f"/Patient/{me}/$summary", f"/Patient/{me}/*"):
+    paths = [f"/Patient/{each}/$everything" for each in (me, other)]
+    for path in paths:
         reply = await app.get(tokens, path)
-        assert (reply.status, b"Duplicate" in reply.body) == (200, False), path
+        assert (reply.status, b"Duplicate" in reply.body) == (200, True), path
+    body = {"patient": me, "other": other, "records": []}
+    assert (await repaired(harness, "separate", body)).status == 200
+    for path in paths:
+        assert b"Duplicate" not in (await app.get(tokens, path)).body, path
 
 
-async def test_a_denial_of_the_app_wins_and_a_join_shows_what_has_moved(
+async def test_a_denial_of_the_app_wins_and_a_connection_covers_a_joined_record(
     harness: Harness, app: App, liz: Wallet
 ) -> None:
     me, tokens = liz.principal.hex(), await app.connect(liz, await app.permit(liz))

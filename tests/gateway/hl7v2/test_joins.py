@@ -1,6 +1,6 @@
-"""A hospital's feeds keep sending while its patient is joined to another hospital's card."""
+"""A hospital's feeds keep sending while its patient is joined to a card, or separated."""
 
-import asyncio
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +16,7 @@ from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, oru, pid
 from tests.gateway.http.harness import patient
 from tests.gateway.http.patients import approve, repair
 
+ALLERGY = "AL1|1|DA|PEN^Penicillin"
 ADMISSION, EARLIER = adt("A01", 1, pid(), "V1"), oru(2, pid(), "O1", K="earlier")
 
 
@@ -35,81 +36,49 @@ async def complete_join(ward: Ward) -> bytes:
     return card
 
 
-async def assert_moved(ward: Ward, card: bytes, *values: str) -> None:
-    for _ in range(2):  # A move writes blocks of its own.
-        await ward.harness.settled()
-    stored = await ward.stored("Patient", "Encounter", "DiagnosticReport", "Observation")
-    assert {each["person"] for each in stored} == {card}
-    kinds = [each["resourceType"] for each in stored]
-    assert (kinds.count("Patient"), kinds.count("Encounter")) == (1, 1)
-    assert sorted(each["valueString"] for each in stored if "valueString" in each) == [*values]
+@pytest.mark.parametrize("orders", [1, pytest.param(22, marks=pytest.mark.long)])
+async def test_feed_is_acknowledged_right_after_a_join(ward: Ward, orders: int) -> None:
+    values: dict[str, Any] = {f"C{each}": each for each in range(100)}
+    await ward.accept(ADMISSION, *(oru(2, pid(), f"O{it}", **values) for it in range(orders)))
+    before = ward.versions().keys()
+    card = await complete_join(ward)
+    await ward.accept(adt("A08", 3, pid(), "V1", ward="ICU"))
+    await ward.harness.settled()
+    assert {each for each in ward.versions() if each[:16] != card} == before
+    assert b"ICU" in (await ward.harness.a.get(f"/Encounter?patient={card.hex()}")).body
 
 
-async def test_messages_wait_for_a_move_that_a_restart_interrupts(
-    hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with open_ward(hospitals, tmp_path) as ward:
-        await ward.accept(ADMISSION, EARLIER)
-        writer, stuck = ward.harness.a.gateway.writer, asyncio.Event()
-        write = writer.write
-
-        async def once(*arguments: Any, **more: Any) -> None:
-            await write(*arguments, **more)
-            if "token" not in more:  # The join's proposal has one, and the move does not.
-                stuck.set()
-                await asyncio.Event().wait()
-
-        monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
-        monkeypatch.setattr(writer, "write", once)
-        card = await complete_join(ward)
-        await stuck.wait()
-        during = (adt("A02", 3, pid(), "V1", ward="ICU"), oru(4, pid(), "O2", K="later"))
-        for each in during:
-            with pytest.raises(Busy):
-                await ward.send(each)
-        await ward.restart()
-        await assert_moved(ward, card, "earlier")
-        await ward.accept(*during, ADMISSION, EARLIER)
-        await assert_moved(ward, card, "earlier", "later")
-
-
-@pytest.mark.parametrize(
-    ("order", "values"), [("O1", ("overtaken",)), ("O2", ("earlier", "overtaken"))]
-)
+@pytest.mark.parametrize("steps", [1, 3, 4])
 @pytest.mark.threads
-async def test_message_that_the_move_overtakes_is_not_lost(
-    hospitals: Hospitals,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    order: str,
-    values: tuple[str, ...],
+async def test_feed_continues_while_a_separation_is_interrupted(
+    hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
 ) -> None:
+    """The first steps copy the visit's history, the third moves the Patient, and more follow."""
     async with open_ward(hospitals, tmp_path) as ward:
-        await ward.accept(ADMISSION, EARLIER)
-        writer, planned, moved = ward.harness.a.gateway.writer, asyncio.Event(), asyncio.Event()
-        write = writer.write
+        transfers = [adt("A02", it, pid(), "V1", ward=f"W{it}") for it in (2, 3)]
+        await ward.accept(adt("A01", 1, pid(), "V1", ALLERGY), EARLIER, *transfers)
+        harness, (stored,) = ward.harness, await ward.stored("Patient")
+        body = {"patient": stored["id"][:32], "other": None, "records": [stored["id"]]}
+        proposed = (await repair(harness, "separate", body)).document
+        write, written = harness.a.gateway.writer.write, count(1)
 
-        async def late(*arguments: Any, **more: Any) -> Any:
-            monkeypatch.undo()
-            planned.set()
-            await moved.wait()
-            return await write(*arguments, **more)
+        async def interrupted(*arguments: Any, **more: Any) -> None:
+            await write(*arguments, **more)
+            if next(written) >= steps:
+                raise ValueError("interrupted")
 
-        monkeypatch.setattr(writer, "write", late)
-        message = oru(3, pid(), order, K="overtaken")
-        async with asyncio.TaskGroup() as tasks:
-            sending = tasks.create_task(sent_or_repeated(ward, message))
-            await planned.wait()
-            card = await complete_join(ward)
-            await assert_moved(ward, card, "earlier")
-            moved.set()
-        assert sending.result() == "AA"
-        await assert_moved(ward, card, *values)
-
-
-async def sent_or_repeated(ward: Ward, message: bytes) -> str:
-    """Sends a message once more if it gets no acknowledgment, as an interface engine does."""
-    try:
-        return await ward.send(message)
-    except Busy:
-        return await ward.send(message)
+        with monkeypatch.context() as patch:
+            patch.setattr(repairs, "_CHUNK_VERSIONS", 1)
+            patch.setattr(harness.a.gateway.writer, "write", interrupted)
+            await approve(harness, proposed["change"])
+            for _ in range(2):
+                await harness.settled()
+        for path in ("/Encounter", f"/Patient/{proposed['other']}/$everything?_type=Encounter"):
+            visits = (await harness.a.get(path, who="service")).resources
+            assert [each["meta"]["versionId"] for each in visits] in (["3"], [])
+        await ward.accept(adt("A08", 4, pid(), "V1", ALLERGY), oru(5, pid(), "O1", K="later"))
+        await ward.restart()
+        for _ in range(2):
+            await harness.settled()
+        assert [each[:16].hex() for each in ward.versions()] == [proposed["other"]] * 5
+        assert [each["valueString"] for each in await ward.stored("Observation")] == ["later"]

@@ -195,8 +195,9 @@ class Harness:
         return pseudonym, self.wallet(pseudonym)
 
     def wallet(self, pseudonym: bytes) -> Wallet:
-        assert self.a.gateway.wallets is not None
-        return load_wallet(self.a.gateway.wallets.path(pseudonym), SECRET)
+        folders = filter(None, (self.a.gateway.wallets, self.b.gateway.wallets))
+        paths = [each.path(pseudonym) for each in folders]
+        return load_wallet(next(filter(Path.exists, paths), paths[0]), SECRET)
 
     async def grant(self, patient: Wallet, **provision: Any) -> bytes:
         """Grants hospital B a consent from `patient`, and returns its id."""

@@ -1,6 +1,6 @@
 """Hospital B joins its records about a person to the pseudonym on their card from hospital A."""
 
-import asyncio
+from itertools import permutations, product
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +9,7 @@ import pytest
 from client.builder import Provision, ProxyScope
 from client.fhir_json import canonical
 from client.wallets.wallet import card as wallet_card
-from client.wallets.wallet import new_wallet
+from client.wallets.wallet import Wallet, new_wallet, recipient
 from gateway.core.contents import ciphertexts
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.patients import repairs
@@ -18,6 +18,7 @@ from ledger import queries
 from ledger.access.patient_queries import erasure
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace
+from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
 from tests.gateway.http.harness import Harness, Hospital, hospital, observation, patient, settled
 from tests.gateway.http.patients import agree, approve, change_of, repair, repaired, rewrite
@@ -25,8 +26,7 @@ from tests.gateway.http.patients import agree, approve, change_of, repair, repai
 NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
 BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
 NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
-MOVED = b"joined to the id on their card"
-NOT_MOVED = b"have not moved"
+WITHHELD = b"under a linked id"
 RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
 
 
@@ -49,81 +49,165 @@ async def written(site: Hospital, resource: Any) -> str:
     return ledger_id(site.gateway.resources, "Observation", resource["id"])
 
 
-async def results(site: Hospital, card: bytes) -> list[str]:
-    """Returns the names of B's results under the card's pseudonym, after checking each subject."""
-    found = (await site.get(f"/Observation?patient={card.hex()}")).resources
-    for each in found:
-        assert each["subject"]["reference"].startswith(f"Patient/{card.hex()}")
-        assert (await site.get(f"/{each['subject']['reference']}")).status == 200
+async def results(site: Hospital, owner: bytes) -> list[str]:
+    """Returns the names of the results that a search for the pseudonym `owner` finds."""
+    found = (await site.get(f"/Observation?patient={owner.hex()}")).resources
     return sorted(each["note"][0]["text"] for each in found if "note" in each)
 
 
-async def warned(card: bytes, *sites: Hospital) -> set[bool]:
-    """Returns whether the lists for the card's pseudonym say that records have not moved."""
-    person = f"Patient/{card.hex()}"
-    paths = (f"/Observation?patient={person}", f"/{person}/$everything", f"/{person}/$summary")
-    replies = [await site.get(path) for site in sites for path in paths]
-    assert {each.status for each in replies} == {200}
-    return {NOT_MOVED in each.body for each in replies}
+async def allergic(site: Hospital, owner: str, drug: str = "Penicillin") -> None:
+    system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+    allergy = {
+        "resourceType": "AllergyIntolerance",
+        "patient": {"reference": f"Patient/{owner}"},
+        "clinicalStatus": {"coding": [{"system": system, "code": "active"}]},
+        "code": {"text": drug},
+    }
+    assert (await site.post("/AllergyIntolerance", allergy)).status == 201
 
 
-async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -> None:
+async def shown(
+    site: Hospital, owner: str, number: str, drug: str = "Penicillin", **options: Any
+) -> set[str]:
+    """Returns whether the lists of a person's allergies show `drug`, warn, or do neither."""
+    by_number = f"identifier=urn:hospital-a|Liz-{number}"
+    paths = [f"/Patient/{owner}/{each}" for each in ("$everything", "$summary")]
+    paths += [f"/AllergyIntolerance?patient{it}" for it in (f"={owner}", f".{by_number}")]
+    paths += [f"/AllergyIntolerance?patient:{by_number}", f"/Patient/$summary?{by_number}"]
+    found = set()
+    for path, who in product(paths, ("clinician", "service")):
+        reply = await site.get(path, who=who, **options)
+        assert reply.status == 200, (path, reply.body)
+        warns = WITHHELD in reply.body
+        assert not (warns and b"No information" in reply.body)
+        found.add("shown" if drug.encode() in reply.body else "warned" if warns else "absent")
+    return found
+
+
+async def permit_a(harness: Harness, wallet: Wallet, **provision: Any) -> None:
+    builder = harness.builder(wallet)
+    builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision(**provision))
+    await harness.finish(builder)
+
+
+async def join(harness: Harness, guest: str, wallet: Wallet) -> bytes:
+    """Joins `guest` to the card `wallet`. Returns the permission that the card gave hospital B."""
+    consent = await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": wallet.principal.hex()}
+    reply = await repaired(harness, "join", pair, harness.b)
+    assert reply.status == 200, reply.body
+    return consent
+
+
+async def undo(harness: Harness, guest: str, card: bytes) -> None:
+    body = {"patient": card.hex(), "other": guest[:32], "records": []}
+    assert (await repaired(harness, "separate", body, harness.b)).status == 200
+
+
+def wait_out(harness: Harness) -> None:
+    """Lets a waiting period pass without a block."""
+    harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
+    for each in (harness.a, harness.b):
+        each.tokens.clear()
+
+
+async def test_every_list_covers_a_joined_person_until_the_join_is_undone(harness: Harness) -> None:
     card, wallet = await harness.liz()
     guest = await admitted(harness)
-    await written(harness.b, result("earlier", status="preliminary"))
     earlier = await written(harness.b, result("earlier"))
     await written(harness.b, result("secret", meta={"security": [RESTRICTED]}))
-    allergy = {"resourceType": "AllergyIntolerance", "patient": {"reference": "Patient/p-b"}}
-    active = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
-    allergy["clinicalStatus"] = {"coding": [{"system": active, "code": "active"}]}
-    assert (await harness.b.post("/AllergyIntolerance", allergy)).status == 201
-    consent = await harness.grant(wallet)
-    pair = {"patient": guest[:32], "into": card.hex()}
-    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
-    assert harness.b.staff["clinician"].principal in {it.actor for it in harness.accesses(card)}
-    await written(harness.b, result("meanwhile"))
-    assert (await repaired(harness, "join", pair, harness.b)).document["change"] == change
-    await harness.revoke(wallet, consent)  # B still writes, and reads what it wrote.
-
-    await written(harness.b, result("later"))
-    await written(harness.b, result("late", f"Patient/{guest[:32]}"))
-    await harness.settled()
-    await harness.settled()
-    await written(harness.b, result("earlier", "Patient/p-b", status="amended"))
-    assert await results(harness.b, card) == ["earlier", "late", "later", "meanwhile", "secret"]
-    old = f"Patient/{guest[:32]}"
-    for path in (f"/AllergyIntolerance?patient={old}", f"/{old}/$everything", f"/{old}/$summary"):
-        assert MOVED in (await harness.b.get(path)).body, path
-    by_number = await harness.b.get(f"/AllergyIntolerance?{NUMBERED}")
-    assert (by_number.document["total"], b"incomplete" in by_number.body) == (1, False)
-    assert (await harness.b.get("/Observation/earlier/_history")).document["total"] == 3
-    assert (await harness.b.get(f"/Observation/{earlier}")).status == 410
-    records = RECORD.page(harness.solo.store.state, card, 99)
-    categories = {entry.content.category for _, entry in records if entry.content}
-    assert len(categories - {emergency_summary(card), restricted_category(card)}) == 1
-    assert len(categories) == 3
-
-    # Hospital A reads them only by the patient's permission, which omits restricted records.
-    path = f"/Patient/{card.hex()}/$everything"
-    assert (await harness.a.get(path)).document["total"] == 2
-    builder = harness.builder(wallet)
-    builder.grant_consent(card, harness.a.gateway.chain.owner, Provision())
-    await harness.finish(builder)
-    assert (await harness.a.get(path)).document["total"] == 8
-
-    moved = ledger_id(harness.b.gateway.resources, "Patient", "p-b")
-    undo = {"patient": card.hex(), "other": guest[:32], "records": [moved]}
-    assert (await repaired(harness, "separate", undo, harness.b)).status == 200
-    assert (await written(harness.b, result("undone")))[:32] == guest[:32]
-    before = len(RECORD.page(harness.solo.store.state, b"", 99))
+    await allergic(harness.b, guest)
+    await allergic(harness.a, card.hex(), "Latex")
+    consent = await join(harness, guest, wallet)
     assert (await written(harness.b, result("later")))[:32] == guest[:32]
-    assert len(RECORD.page(harness.solo.store.state, b"", 99)) == before
-    again = await harness.b.put("/Patient/p-b", patient("Liz", "b", id="p-b"))
-    assert (again.status, ledger_id(harness.b.gateway.resources, "Patient", "p-b")[:32]) == (
-        200,
-        guest[:32],
-    )
+    assert await results(harness.b, card) == ["earlier", "later", "secret"]
+    assert await shown(harness.b, guest, "b", "Latex") == {"shown"}
+    found = (await harness.b.get(f"/Patient/{guest}/$everything?_type=Patient")).resources
+    assert {each["id"][:32]: each["link"] for each in found} == {
+        one: [{"other": {"reference": f"Patient/{other}"}, "type": "seealso"}]
+        for one, other in permutations((card.hex(), guest[:32]))
+    }
+    assert len((await harness.b.get(f"/Consent?patient={guest}")).resources) == 1
+    assert earlier.encode() in (await harness.b.get(f"/AuditEvent?patient={card.hex()}")).body
+    await harness.revoke(wallet, consent)
+    assert await shown(harness.b, guest, "b", "Latex") == {"warned"}
+
+    assert await shown(harness.a, card.hex(), "1") == {"warned"}
+    await permit_a(harness, wallet)
+    assert await shown(harness.a, card.hex(), "1") == {"shown"}
+    assert await results(harness.a, card) == ["earlier", "later"]
+    assert WITHHELD not in (await harness.a.get(f"/Patient/{card.hex()}/$everything")).body
+    for _ in range(2):  # The second read is a repeated one.
+        assert (await harness.a.get(f"/Observation/{earlier}")).status == 200
+
+    await undo(harness, guest, card)
+    assert await shown(harness.a, card.hex(), "1") == {"absent"}
+    assert await shown(harness.b, guest, "b", "Latex") == {"absent"}
+    assert (await harness.a.get(f"/Observation/{earlier}")).status == 403
+    assert b"Penicillin" not in (await harness.a.get("/AllergyIntolerance", who="service")).body
+    assert "link" not in (await harness.b.get(f"/Patient/{guest}")).document
+    await harness.commit_reads()
+    assert not any(each.flagged for each in harness.accesses(bytes.fromhex(guest[:32])))
     assert not harness.b.gateway.failures.document()["count"]
+
+
+@pytest.mark.long
+async def test_join_of_a_monitored_patient_changes_no_record(harness: Harness) -> None:
+    _, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await allergic(harness.b, guest)
+    pulse = await written(harness.b, result("pulse"))
+    await rewrite(harness.b, pulse, result("pulse", f"Patient/{guest}"), 1_560)
+    before = RECORD.page(harness.solo.store.state, b"", 99)
+    await join(harness, guest, wallet)
+    assert not harness.b.gateway.failures.document()["count"]
+    assert RECORD.page(harness.solo.store.state, b"", 99) == before
+    assert await shown(harness.b, guest, "b") == {"shown"}
+    await written(harness.b, result("new"))
+    assert b'"new"' in (await harness.b.get(f"/Observation?{NUMBERED}")).body
+
+
+async def test_person_with_two_cards_is_joined_and_either_card_can_deny(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest = (await harness.b.post("/Patient", patient("Liz", "b"))).document["id"]
+    await allergic(harness.b, guest)
+    await join(harness, guest, wallet)
+    await permit_a(harness, wallet)
+    assert await shown(harness.a, card.hex(), "1") == {"shown"}
+    await permit_a(harness, harness.wallet(bytes.fromhex(guest[:32])), effect="deny")
+    assert await shown(harness.a, card.hex(), "1") == {"warned"}
+
+
+async def test_emergency_for_the_card_opens_the_joined_summary(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await allergic(harness.b, guest)
+    await written(harness.b, result("routine"))
+    await join(harness, guest, wallet)
+    builder = harness.builder(harness.a.staff["clinician"])
+    builder.open_emergency(card, builder.note("why", card, (recipient(wallet),)))
+    await harness.finish(builder)
+    urgent = {"Medlock-Purpose": "ETREAT"}
+    assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"shown"}
+    assert await shown(harness.a, card.hex(), "1", "routine", headers=urgent) == {"warned"}
+    await undo(harness, guest, card)
+    assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"absent"}
+
+
+@pytest.mark.parametrize("provision", [{}, {"data_period": Period(1, 1 << 42)}])
+async def test_permission_covers_a_duplicate_once_the_merge_has_settled(
+    harness: Harness, provision: dict[str, Any]
+) -> None:
+    card, wallet = await harness.liz()
+    duplicate = (await harness.a.post("/Patient", patient("Liz", "q"), **NO_KEYS)).document["id"]
+    await allergic(harness.a, duplicate)
+    pair = {"patient": duplicate[:32], "into": card.hex()}
+    assert (await repaired(harness, "merge", pair)).status == 200
+    await harness.grant(wallet, **provision)
+    early = await shown(harness.b, card.hex(), "1")
+    wait_out(harness)
+    assert await shown(harness.b, card.hex(), "1") == {"shown"}
+    assert early == {"shown"}
 
 
 async def test_repeated_put_does_not_undo_a_separation(harness: Harness) -> None:
@@ -135,46 +219,8 @@ async def test_repeated_put_does_not_undo_a_separation(harness: Harness) -> None
     assert ledger_id(harness.b.gateway.resources, "Observation", "misfiled")[:32] == other[:32]
 
 
-async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_restart(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    card, wallet = await harness.liz()
-    guest = await admitted(harness)
-    for name in ("one", "two"):
-        await written(harness.b, result(name))
-    await harness.grant(wallet)
-    pair = {"patient": guest[:32], "into": card.hex()}
-    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
-    write, stuck = harness.b.gateway.writer.write, asyncio.Event()
-
-    async def once(*arguments: Any, **more: Any) -> None:
-        await write(*arguments, **more)
-        stuck.set()
-        await asyncio.Event().wait()
-
-    monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 1)
-    monkeypatch.setattr(harness.b.gateway.writer, "write", once)
-    assert await warned(card, harness.a) == {False}
-    await approve(harness, change)
-    await agree(harness, change)
-    await stuck.wait()
-    assert await warned(card, harness.a, harness.b) == {True}
-    assert MOVED in (await harness.b.get(f"/Observation?{NUMBERED}")).body
-    for subject in (BY_NUMBER, "Patient/p-b"):
-        assert (await harness.b.put("/Observation/three", result("three", subject))).status == 503
-    assert (await harness.b.post("/Patient", patient("Liz", "b"))).status == 503
-    await harness.b.stop()
-    restart = (harness.hospitals, tmp_path, harness.solo, "hospital-b", harness.b.session, DEFAULTS)
-    async with hospital(*restart) as restarted:
-        for _ in range(2):
-            await settled(restarted)
-        await written(restarted, result("three"))
-        assert await results(restarted, card) == ["one", "three", "two"]
-        assert await warned(card, harness.a, restarted) == {False}
-
-
 @pytest.mark.guarantee("P50")
-async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(
+async def test_join_rejects_a_relative_and_a_revoked_consent(
     harness: Harness,
 ) -> None:
     card, wallet = await harness.liz()
@@ -201,12 +247,6 @@ async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(
     ):
         relative = await admitted(harness, str(number), **details)
         assert await rejection(relative) == (409, "patient.another_person", f"body.{field}")
-    with_phone = (await harness.b.post("/Patient", patient("Liz", "phone"))).document["id"]
-    assert (await rejection(with_phone))[:2] == (422, "patient.join_has_keys")
-    held, officer = await admitted(harness, "held"), harness.b.staff["administrator"]
-    hold = HoldPlace(harness.builder(officer).new_case(bytes.fromhex(held[:32])), None, None)
-    await harness.submit(officer, hold)
-    assert (await rejection(held))[:2] == (422, "erasure.on_hold")
     await harness.revoke(wallet, consent)
     assert (await rejection(await admitted(harness)))[:2] == (422, "patient.join_not_permitted")
 
@@ -235,23 +275,6 @@ async def test_long_history_hides_no_change_of_details_from_a_join(harness: Harn
     await harness.grant(wallet)
     pair = {"patient": guest[:32], "into": card.hex()}
     assert (await repair(harness, "join", pair, hospital=harness.b)).status == 409
-
-
-async def test_colleague_can_repeat_a_join_after_the_patient_resource_has_moved(
-    harness: Harness,
-) -> None:
-    card, wallet = await harness.liz()
-    guest = await admitted(harness)
-    await harness.grant(wallet)
-    pair = {"patient": guest[:32], "into": card.hex()}
-    first = (await repaired(harness, "join", pair, harness.b)).document["change"]
-    again = await repaired(harness, "join", pair, harness.b)
-    assert again.status == 200, again.body
-    assert again.document["change"] != first
-    await written(harness.b, result("late", f"Patient/{guest[:32]}"))
-    await harness.settled()
-    await harness.settled()
-    assert await results(harness.b, card) == ["late"]
 
 
 @pytest.mark.long

@@ -88,7 +88,7 @@ async def test_consent_reveals_a_restricted_record(harness: Harness) -> None:
     assert await warned(harness.b, links) == [True] * 3
 
 
-async def test_join_moves_older_matches(harness: Harness) -> None:
+async def test_join_adds_older_matches(harness: Harness) -> None:
     card, site = await three_results(harness), harness.b
     await consent(harness, card, site.gateway.chain.owner)
     no_keys = {"Prefer": "no-demo-wallet"}
@@ -96,11 +96,11 @@ async def test_join_moves_older_matches(harness: Harness) -> None:
     await site.post("/Observation", observation(f"Patient/{guest}"))
     await site.get(f"/{card}/$everything")
     by_number = "/Observation?patient.identifier=urn:hospital-a|Liz-1&_count=1"
-    others = [by_number, "/Observation?_count=1", f"/{card}/$everything?_count=2"]
+    others = [by_number, f"/{card}/$everything?_count=2"]
     links = await follow(site, [*lists(card), *others])
     pair = {"patient": guest[:32], "into": owner(card)}
     assert (await repaired(harness, "join", pair, site)).status == 200
-    assert await warned(site, links) == [True] * 6
+    assert await warned(site, links) == [True] * 5
 
 
 async def test_merge_adds_older_matches(harness: Harness) -> None:

@@ -45,18 +45,10 @@ async def test_search_by_any_reference_fetches_other_hospitals_records(
 
 
 async def test_id_of_a_separated_patient_does_not_list_the_other_person(harness: Harness) -> None:
-    card, wallet = await harness.liz()
-    await harness.grant(wallet)
-    site, no_keys = harness.b, {"Prefer": "no-demo-wallet"}
-    guest = (await site.post("/Patient", patient("Liz", "b"), headers=no_keys)).document["id"]
-    pair = {"patient": guest[:32], "into": card.hex()}
-    assert (await repaired(harness, "join", pair, site)).status == 200
-    assert b"search.incomplete" in (await site.get(f"/Observation?patient={guest}")).body
-    (moved,) = (await site.get("/Patient?identifier=urn:hospital-a|Liz-b")).resources
-    stale = f"Patient/{moved['id']}"
-    assert (await site.post("/Observation", observation(f"Patient/{card.hex()}"))).status == 201
-    undo = {"patient": card.hex(), "other": guest[:32], "records": [moved["id"]]}
-    assert (await repaired(harness, "separate", undo, site)).status == 200
+    (stale,), site = await write(harness, patient("Liz")), harness.a
+    body = {"patient": owner(stale), "other": None, "records": [stale.partition("/")[2]]}
+    assert (await repaired(harness, "separate", body)).status == 200
+    assert (await site.post("/Observation", observation(f"Patient/{owner(stale)}"))).status == 201
     paths = [f"/{stale}/{each}" for each in ("$summary", "$everything", "Observation")]
     paths += [f"/{each}?patient={stale}" for each in ("Observation", "Consent")]
     paths += [f"/Observation?encounter.patient={stale}"]
