@@ -1,6 +1,6 @@
-"""Shows merged patients in Patient.link.
+"""Shows a person's other pseudonyms in Patient.link.
 
-Merges are recorded on the chain, and every gateway adds links for them when a Patient is read. It
+Merges and joins are recorded on the chain, and every gateway adds links for them on a read. It
 removes those links when a Patient is written, so writing a link never merges anyone.
 """
 
@@ -10,19 +10,27 @@ from typing import Final
 
 from client.fhir_json import Value
 from gateway.fhir.identity import pseudonym
-from ledger.schema.person import PatientLink
+from ledger.identity.links import Person
 
 Resource = dict[str, Value]
-_SHOWN: Final = ("replaced-by", "replaces")
+_SHOWN: Final = ("replaced-by", "replaces", "seealso")
 _PSEUDONYM: Final = re.compile(r"Patient/[0-9a-f]{32}\Z")
 
 
-def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
-    """Adds the merges recorded on the chain to a Patient's links."""
+def with_links(
+    resource: Resource, person: Person, owner: bytes, others: Iterable[bytes]
+) -> Resource:
+    """Adds links to a Patient of the pseudonym `owner`, one for each of `others`. All of these
+    pseudonyms belong to `person`."""
+
+    def kind(other: bytes) -> str:
+        if person.survivor(owner) == other:
+            return "replaced-by"
+        return "replaces" if person.survivor(other) == owner else "seealso"
+
     shown: list[Value] = [
-        {"other": {"reference": f"Patient/{pseudonym(each.other)}"}, "type": each.kind}
-        for each in links
-        if each.kind in _SHOWN
+        {"other": {"reference": f"Patient/{pseudonym(each)}"}, "type": kind(each)}
+        for each in others
     ]
     bare = without_links(resource)
     own = bare.get("link")
@@ -30,7 +38,7 @@ def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
 
 
 def without_links(resource: Resource) -> Resource:
-    """Removes the Patient links that the gateway adds on read to show merges on the chain."""
+    """Removes the Patient links that the gateway adds on read to show merges and joins."""
     links = resource.get("link")
     if not isinstance(links, list):
         return resource

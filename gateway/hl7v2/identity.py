@@ -13,14 +13,15 @@ from msgspec import structs
 
 from client.bundle import objects_at
 from gateway.fhir.demographics import Demographics, changes, demographics_of, format_number
+from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import PARENT, Converted, PatientNumber, Person
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import target_of
-from gateway.fhir.identity import to_record
-from ledger.identity.persons import are_separated, links_of, same_person, survivor
+from ledger.identity.links import person_of
+from ledger.identity.persons import are_separated, survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.state import DecodedState, decoded
@@ -117,7 +118,11 @@ def find_record(store: ResourceStore, converted: Converted, known: Known | None)
     order number, or None. Raises `Rejected` if that record does not belong to the message's
     patient, `known`, which is None for a new patient."""
     state = decoded(store.chain.state)
-    ids = () if known is None else same_person(state, owner_of(known.record))
+    ids = (
+        ()
+        if known is None
+        else person_of(state, owner_of(known.record)).merged(owner_of(known.record))
+    )
     key = (converted.type, converted.key_system, converted.key)
     found = _own_records(store, state, key, ids if converted.per_patient else (b"",))
     own = [each for each in found if owner_of(each) in ids]
@@ -131,11 +136,10 @@ def find_record(store: ResourceStore, converted: Converted, known: Known | None)
 def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: bytes) -> set[bytes]:
     """Returns the records with the keys of `resources`, and the results of such reports, that are
     stored under a pseudonym from which `patient` was separated."""
-    links, index = links_of(decoded(store.chain.state), patient), store.record_index
+    person, index = person_of(decoded(store.chain.state), patient), store.record_index
     found = {
         record
-        for link in links
-        if link.kind == "separated"
+        for link in person.links(patient, "separated")
         for each in resources
         for key in filter(None, (each.key, each.parent))
         for record in index.own_with_identifier(each.type, each.key_system, key, link.other)
@@ -149,7 +153,11 @@ def descendants(store: ResourceStore, document: Converted, known: Known | None) 
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""
     state, system = decoded(store.chain.state), document.key_system
-    owners = () if known is None else same_person(state, owner_of(known.record))
+    owners = (
+        ()
+        if known is None
+        else person_of(state, owner_of(known.record)).merged(owner_of(known.record))
+    )
     found, keys = set[bytes](), [document.key]
     while keys:
         children = _own_records(store, state, (document.type, system + PARENT, keys.pop()), owners)

@@ -19,7 +19,7 @@ from gateway.fhir.search.text import fold
 from gateway.http.app_keys import CHAIN, RESOURCES, STAFF_NAMES
 from gateway.index.record_index import RecordIndex
 from ledger.access import task_queries
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.state import StateReader, decoded
@@ -112,7 +112,7 @@ async def list_flagged_accesses(call: Call) -> web.Response:
             name = names.get(each.entry.actor)
             if each.reader.kind != "clinician":
                 return FlaggedAccess(each, name, ())
-            person = same_person(view, owner_of(each.id))
+            person = person_of(view, owner_of(each.id)).ids
             return FlaggedAccess(each, name, tuple(flags.of(person, name, each.logged_ms)))
 
         found = access_page(view, member, call.arguments)

@@ -63,8 +63,8 @@ class Duplicates(Record, frozen=True):
 
 
 class Merge(Record, frozen=True):
-    """A request to merge or join two pseudonyms of one person. `patient` is the pseudonym to give
-    up, and `into` is the one to use from then on."""
+    """A request to merge or join two pseudonyms of one person. `into` is the pseudonym that stays
+    in use after a merge, or the one on the card in a join."""
 
     patient: PrincipalId
     into: PrincipalId
@@ -193,12 +193,12 @@ async def merge_patients(call: Call) -> web.Response:
     problems=(400, 404, 409, 410, 413, 415, 422, 503),
 )
 async def join_patients(call: Call) -> web.Response:
-    """Proposes to move this hospital's records about a patient to another hospital's pseudonym.
+    """Proposes to link this hospital's pseudonym for a patient to another hospital's.
 
     That pseudonym is on the card that the patient presents. The caller needs the patient's consent
     to read the other hospital's records, and both hospitals' Patient resources must have the same
     name and birth date. The join takes effect once a privacy officer has approved it, and the
-    patient has either agreed or had time to object.
+    patient has agreed with each of their cards. No record moves.
     """
     body = from_document(Merge, await read_document(call.request))
     caller = call.authenticated.principal
@@ -222,7 +222,8 @@ def _proposed(call: Call, change: bytes) -> web.Response:
 async def separate_patients(call: Call) -> web.Response:
     """Proposes to separate two people who share a pseudonym.
 
-    A privacy officer must approve. The gateway then moves the second person's records.
+    A privacy officer must approve. The gateway then moves the second person's records. To undo a
+    join, give the card's pseudonym as `patient`, the joined one as `other`, and no records.
     """
     body = from_document(Separate, await read_document(call.request))
     caller = call.authenticated.principal

@@ -20,10 +20,10 @@ from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.ids import owner_of
-from ledger.records.scopes import is_erased, is_record_erased
+from ledger.records.scopes import is_record_erased
 from ledger.schema.care import ErasureApprove
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RECORD, SCOPE, RecordAmend, RecordEntry, RecordPut, RecordRetract
+from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut, RecordRetract
 from ledger.state import DecodedState
 
 OWNERS_MAX: Final = 2_048

@@ -52,8 +52,7 @@ from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access.decision import author_of
-from ledger.access.task_queries import aliases_of
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
@@ -250,9 +249,7 @@ class RecordIndex:
                 self._store_person(item)
                 if listing.entry is not None and listing.entry.type == "Patient":
                     owner = owner_of(item.record)
-                    self._index.relink(
-                        rows, owner, same_person(state, owner), aliases_of(state, owner)
-                    )
+                    self._index.relink(rows, owner, person_of(state, owner).ids)
                 if item.version > 1:
                     earlier = _history(state, item.record, item.category, item.version - 1)
                     self._index.set_history(rows, item.record, earlier)
@@ -471,7 +468,7 @@ def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> 
         patient = named[:OWNER_BYTES]
         # An ID chosen by an author may only look like a pseudonym, so check that it exists.
         is_known = queries.principal(state, patient) is not None
-        return is_known and patient not in same_person(state, owner)
+        return is_known and patient not in person_of(state, owner).merged(owner)
 
     references, parameters = dict(entry.references), parameters_of(entry.type)
     for name, found in entry.references.items():

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 from copy import copy
-from functools import cached_property, partial
+from functools import cached_property
 
 from gateway.database import Rows
 from gateway.fhir.search.index import History, Position, SearchResult
@@ -15,8 +15,7 @@ from gateway.records.permissions import Permissions
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access.decision import author_of
-from ledger.access.task_queries import aliases_of
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.state import DecodedState
 
@@ -116,9 +115,10 @@ class View:
         return queries.organization_of_owner(self.state, group.owner) is not None
 
     def _search(self) -> Search:
-        persons = partial(same_person, self.state)
-        aliases = partial(aliases_of, self.state)
-        visible = ReaderFilter(self._condition, persons, self.author, self.with_public, aliases)
+        def ids_of(owner: bytes) -> tuple[bytes, ...]:
+            return person_of(self.state, owner).ids
+
+        visible = ReaderFilter(self._condition, ids_of, self.author, self.with_public)
         return Search(self._index, self._rows, visible, self._tip_ms)
 
     def _condition(self, table: str) -> str:

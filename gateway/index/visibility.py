@@ -43,9 +43,8 @@ from gateway.records.permitted_periods import (
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import Actor, reader_blocking_reason
-from ledger.access.task_queries import aliases_of
 from ledger.actions import Action
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
@@ -144,9 +143,9 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
 """A callback `(rows, owner, category, author, group)` that moves the matching records to another
 permission group in the search index."""
-Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes], Iterable[bytes]], None]
-"""A callback `(rows, patient, merged ids, merged or joined ids)` that makes references to those ids
-lead to the patient in the search index."""
+Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes]], None]
+"""A callback `(rows, patient, linked ids)` that makes references to those ids lead to the patient
+in the search index."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 """A callback that takes record IDs, and removes their outdated versions from the search index."""
 
@@ -439,7 +438,7 @@ class Visibility:
             named = named_staff(state, self._chain.member, owner)
             return dict.fromkeys((ANY_STAFF, *named), _EVERY_PURPOSE)
 
-        self._relink(rows, owner, same_person(state, owner), aliases_of(state, owner))
+        self._relink(rows, owner, person_of(state, owner).ids)
         groups = _groups_of(rows, owner)
         decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
         permitted, named = _permitted(rows, owner), _named_readers(rows, owner)
@@ -529,7 +528,7 @@ def _schedule_affected(rows: Rows, state: DecodedState, followed: Sequence[Follo
     named.update(patient for each in changes if each is not None for patient in each.patients)
     indexed = [
         each
-        for each in sorted({each for patient in named for each in same_person(state, patient)})
+        for each in sorted({each for patient in named for each in person_of(state, patient).ids})
         if rows.one("SELECT 1 FROM grp WHERE owner = ? LIMIT 1", (each,))
     ]
     for patient in indexed:

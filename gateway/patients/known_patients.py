@@ -5,7 +5,7 @@ record index refreshes those demographics after every update, deletion or erasur
 submitted. The ledger determines which pseudonyms belong to the same person.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from itertools import combinations
 from typing import Final, NamedTuple
@@ -23,11 +23,10 @@ from gateway.fhir.demographics import (
     says_less,
 )
 from gateway.patients.persons import Correction, PatientEntry, Persons
-from ledger.identity.persons import are_separated, join_of, same_person, survivor
+from ledger.identity.links import person_of
+from ledger.identity.persons import are_separated, survivor
 from ledger.ids import owner_of
-from ledger.records.scopes import is_record_erased
 from ledger.state import DecodedState, decoded
-from node.backend import Busy
 
 CONTRADICTED: Final = "patient.another_person"
 
@@ -120,7 +119,7 @@ class KnownPatients:
         if patient is None:
             return []
         is_incomplete = any(changes(each, person) for each in self._details(state, patient))
-        owners = same_person(state, patient) if is_incomplete else (patient,)
+        owners = person_of(state, patient).merged(patient) if is_incomplete else (patient,)
         found = {
             record
             for number in self.numbers(person)
@@ -202,7 +201,7 @@ class KnownPatients:
         """Returns the changes of personal details in this organization's Patient records, newest
         first. If `patient` is given, returns only those of that person, under any of their
         pseudonyms."""
-        owners = (None,) if patient is None else same_person(self._state(), patient)
+        owners = (None,) if patient is None else person_of(self._state(), patient).merged(patient)
         found = (each for owner in owners for each in self._persons.corrections(owner))
         return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
 
@@ -275,7 +274,7 @@ class KnownPatients:
     def _details(self, state: DecodedState, patient: bytes) -> list[Demographics]:
         """Returns the demographics in this organization's Patient records for `patient`, including
         those under merged pseudonyms."""
-        ids = same_person(state, patient)
+        ids = person_of(state, patient).merged(patient)
         return [person for each in ids for _, person in self._persons.patients_of(each)]
 
     def _state(self) -> DecodedState:

@@ -12,7 +12,7 @@ stays hidden, until the step that copies its last version. Merges and joins move
 import hmac
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate, pairwise
@@ -38,13 +38,9 @@ from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
 from ledger.identity.changes import check_join
+from ledger.identity.links import person_of
 from ledger.identity.persons import (
     are_separated,
-    join_of,
-    joined_to,
-    links_of,
-    same_person,
-    survivor,
 )
 from ledger.identity.proxies import check_registered
 from ledger.ids import SUFFIX_BYTES, counterpart, new_record_id, owner_of
@@ -59,8 +55,15 @@ from ledger.schema.identity_change import (
     PatientJoin,
     Signer,
 )
-from ledger.schema.person import MOVE_VERSIONS_MAX, MOVED, MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
+from ledger.schema.person import (
+    MOVE_VERSIONS_MAX,
+    MOVED,
+    MOVED_RECORDS_MAX,
+    PatientMerge,
+    PatientSeparate,
+    RecordMove,
+)
+from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import decoded
 from ledger.succession import acting_for
 from node.backend import Busy
@@ -155,8 +158,9 @@ class PatientRepairs:
     def _feeds_merge(self, patient: bytes, into: bytes) -> bytes | None:
         """Returns the ID of the merge that an admission feed would only repeat, if any."""
         state = decoded(self._chain.state)
-        for link in links_of(state, patient):
-            if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
+        person = person_of(state, patient)
+        for link in person.links(patient, "replaced-by"):
+            if into in person.merged(patient):
                 return link.change
         if not are_separated(state, patient, into):
             for change, entry in self._changes(patient, "merge"):
@@ -192,7 +196,11 @@ class PatientRepairs:
             # Any hospital can write a Patient, so trust only the hospital that issued the card.
             home = check_registered(state, into, "into").organization
             theirs = self._records(into, {home, acting_for(state, home) or home})
-            ours = [one for each in same_person(state, patient) for one in self._records(each)]
+            ours = [
+                one
+                for each in person_of(state, patient).merged(patient)
+                for one in self._records(each)
+            ]
             return ours, [each for each in theirs if not each.retracted]
 
         ours, theirs = await in_thread(find)
@@ -330,7 +338,9 @@ class PatientRepairs:
             for change, entry in await in_thread(partial(self._changes, patient, "separation")):
                 listed = [each for each in records if each in entry.records]
                 if listed and entry.patients[1] == to and self._moves_records(entry):
-                    await self._move(await in_thread(partial(self._move_for, change, entry)), listed)
+                    await self._move(
+                        await in_thread(partial(self._move_for, change, entry)), listed
+                    )
         return [each for each in records if is_record_erased(decoded(self._chain.state), each)]
 
     def _moves_records(self, entry: IdentityChangeEntry) -> bool:
@@ -399,7 +409,9 @@ class PatientRepairs:
                 self._check_not_held(owner_of(record))
                 with chain.snapshot() as state:
                     versions = queries.record_versions(state, record, room, numbers[0] - 1)
-                sizes = [it for it in accumulate(map(chain.content_size, versions)) if it <= room_bytes]
+                sizes = [
+                    it for it in accumulate(map(chain.content_size, versions)) if it <= room_bytes
+                ]
                 if parts and (numbers[-1] > room or len(sizes) < len(numbers)):
                     break
                 parts.append(_Record(record, versions[: len(sizes) or 1]))

@@ -18,10 +18,9 @@ from gateway.database import Database
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
+from ledger.records.scopes import is_record_erased
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.consortium import OBJECT_STORE, StorageDeclare
-from ledger.records.scopes import is_record_erased
-from ledger.state import decoded
 from ledger.schema.person import RecordMove
 from ledger.state import decoded
 from node.backend import Busy, CopiesRemainError

@@ -25,8 +25,9 @@ from ledger.access.decision import (
     reader_blocking_reason,
     target_of,
 )
-from ledger.identity.persons import same_person
-from ledger.ids import organization_owner, owner_of, restricted_category
+from ledger.access.task_queries import identity_changes
+from ledger.identity.links import person_of
+from ledger.ids import counterpart, counterparts, organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -57,11 +58,6 @@ class Requester:
     @property
     def is_app(self) -> bool:
         return self.consent is not None
-
-    def may_ask_about(self, patient: bytes) -> bool:
-        """Returns whether the requester may ask for records of `patient`. Only apps are limited:
-        each connection is for one patient."""
-        return self.consent is None or owner_of(self.consent) == patient
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +120,16 @@ class Permissions:
         self._at_ms = at_ms
         self._groups: dict[bytes, dict[tuple[bytes, bytes], Group]] = {}
 
+    def may_ask_about(self, patient: bytes, author: bytes | None = None) -> bool:
+        """Returns whether the requester may ask for records of `patient`, or for those that
+        `author` wrote. Only apps are limited: a connection covers what its patient's ID governs."""
+        if (consent := self._requester.consent) is None:
+            return True
+        return owner_of(consent) in self._governors(patient, author)
+
+    def _governors(self, patient: bytes, author: bytes | None = None) -> tuple[bytes, ...]:
+        return person_of(self._state, patient).governors(patient, self._at_ms, author)
+
     # Groups.
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
@@ -143,7 +149,8 @@ class Permissions:
         result has no groups outside it."""
         if self._requester.consent is None:
             return only
-        groups = self.groups(owner_of(self._requester.consent))
+        ids = person_of(self._state, owner_of(self._requester.consent)).ids
+        groups = (group for each in ids for group in self.groups(each))
         keys = (
             GroupKey(it.owner, it.category, it.author)
             for it in groups
@@ -154,13 +161,29 @@ class Permissions:
     def covers_whole_record(self, patient: bytes) -> bool:
         """Returns whether consents let the requester read all current and future records of
         `patient`, from any author and in every category except the restricted one."""
-        ids = same_person(self._state, patient)
-        named = {it for each in ids for entry in self._consents(each) for it in entry.categories}
+        named = {
+            category
+            for each in person_of(self._state, patient).covering(patient)
+            for entry in self._consents(each)
+            for category in counterparts(entry.categories, each, patient)
+        }
         decisions = (
             self._decide(Target(patient, category, _ANY, None, None))
-            for category in {_ANY, *named} - set(map(restricted_category, ids))
+            for category in {_ANY, *named} - {restricted_category(patient)}
         )
         return all(each.permit or each.why == "scope.erased" for each in decisions)
+
+    def withholds_linked(self, patient: bytes) -> bool:
+        """Returns whether `patient` is one of several linked IDs, and has records that no consent
+        fully releases to the requester. Restricted records do not count, because even their
+        existence is hidden."""
+        if len(person_of(self._state, patient).ids) == 1:
+            return False
+        return any(
+            self._denial(Target(patient, each.category, each.author, None, None)) is None
+            for each in self.groups(patient)
+            if not each.permit and each.category != restricted_category(patient)
+        )
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
         """Returns whether `record` may appear in the requester's search results."""
@@ -183,8 +206,8 @@ class Permissions:
     def _check_known(self, owner: bytes) -> None:
         principal = queries.principal(self._state, owner)
         is_patient = principal is not None and principal.kind == _PATIENT
-        ids = same_person(self._state, owner) if is_patient else ()
-        is_known = any(map(self._requester.may_ask_about, ids))
+        ids = person_of(self._state, owner).ids if is_patient else ()
+        is_known = any(map(self.may_ask_about, ids))
         if not is_known and not self._is_organization(owner):
             raise Unknown("patient.unknown")
 
@@ -213,13 +236,14 @@ class Permissions:
     def _has_data_period(self, target: Target) -> bool:
         """Returns whether the patient in `target` has given the requester an unrevoked consent that
         is limited to the records written in some period."""
-        consents = self._consents(target.patient)
+        consents = self._consents(*self._governors(target.patient, target.author))
         return any(each.effect == "permit" and each.data_period is not None for each in consents)
 
-    def _consents(self, patient: bytes) -> Iterator[ConsentEntry]:
-        """Yields the consents of `patient` to the requester or their organization that the ledger
+    def _consents(self, *patients: bytes) -> Iterator[ConsentEntry]:
+        """Yields the consents of `patients` to the requester or their organization that the ledger
         lists as active. Some may have expired or not begun."""
-        for grantee in (self._actor.principal, organization_owner(self._member)):
+        grantees = (self._actor.principal, organization_owner(self._member))
+        for patient, grantee in product(patients, grantees):
             listed = ACTIVE_CONSENTS.get(self._state, patient, grantee)
             for consent in listed.consents if listed is not None else ():
                 entry = CONSENT.get(self._state, consent)
@@ -231,7 +255,7 @@ class Permissions:
         applies to a restricted record that they may not read, and for an app, to other patients'
         records."""
         owner = owner_of(record)
-        if not self._requester.may_ask_about(owner) and not self._is_organization(owner):
+        if not self.may_ask_about(owner) and not self._is_organization(owner):
             return True
         return is_restricted(self._state, record) and not self._is_record_permitted(record)
 
@@ -314,21 +338,28 @@ class Permissions:
         return self._state
 
     def names_purpose(self, patient: bytes) -> bool:
-        """Returns whether an active consent of `patient` permits the requester and explicitly lists
-        their purpose of use."""
+        """Returns whether an active consent that governs `patient` permits the requester and
+        explicitly lists their purpose of use."""
         return any(
             each.effect == "permit"
             and self._requester.purpose in each.purposes
             and each.is_active(self._at_ms)
-            for each in self._consents(patient)
+            for each in self._consents(*self._governors(patient))
         )
 
     def widened_ms(self, patient: bytes) -> int:
         """Returns the latest time at which the requester's access to `patient` grew, because a
-        permitting consent began or a denying one ended. The result is in Unix milliseconds, or -1
-        if it never did."""
+        permitting consent began, a denying one ended, or a link changed. The result is in Unix
+        milliseconds, or -1 if it never did."""
         times, grantees = [-1], (self._actor.principal, organization_owner(self._member))
-        for owner, grantee in product(same_person(self._state, patient), grantees):
+        person = person_of(self._state, patient)
+        times += [
+            at for it in person.authorities(patient) for at in (it.from_ms, it.others_ms) if at
+        ]
+        for _, _, change in identity_changes(self._state, patient, limit=None):
+            if change.status == "completed" and change.ended_ms is not None:
+                times.append(change.ended_ms)
+        for owner, grantee in product(person.covering(patient), grantees):
             for _, each in CONSENT.scan(self._state, owner + grantee):
                 if self._requester.purpose not in each.covered_purposes:
                     continue
@@ -415,11 +446,13 @@ class Permissions:
         if self._requester.consent is None:
             return True
         entry = CONSENT.get(self._state, self._requester.consent)
+        card = owner_of(self._requester.consent)
+        category = counterpart(target.category, target.patient, card)
         return (
             entry is not None
             and entry.is_active(self._at_ms)
-            and self._requester.may_ask_about(target.patient)
-            and covers_category(entry.effect, entry.categories, target.patient, target.category)
+            and self.may_ask_about(target.patient, target.author)
+            and covers_category(entry.effect, entry.categories, card, category)
         )
 
     def _denial(self, target: Target) -> Decision | None:

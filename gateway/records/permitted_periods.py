@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover, latest_emergencies
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import derived_categories, organization_owner
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -44,7 +44,7 @@ def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]
     """Returns the staff of `member` whom an active consent of `patient` names individually. Raises
     `OverflowError` if the patient's consents have too many different grantees."""
     grantees: dict[bytes, None] = {}
-    for each in same_person(state, patient):
+    for each in person_of(state, patient).covering(patient):
         prefix = ACTIVE_CONSENTS.key(each, b"")
         for key, _ in state.scan(prefix):
             grantees[key.removeprefix(prefix)] = None
@@ -79,6 +79,8 @@ class PermittedPeriods:
         consents = list(_consents(state, patient, (reader, own)))
         changes = [each.valid_from_ms for each in consents]
         changes += [each.valid_until_ms or END_MS for each in consents]
+        person = person_of(state, patient)
+        changes += [at for it in person.authorities(patient) for at in (it.from_ms, it.others_ms)]
         named = {category for each in consents for category in each.categories}
         named.update(derived_categories(patient).values())
         for _, emergency in latest_emergencies(state, patient, member):
@@ -93,14 +95,17 @@ class PermittedPeriods:
         }
         self._ends = sorted({0, END_MS, *ends})
         # Categories that no consent or emergency names share a decision, as do all other authors
-        # that the patient's keys cover.
-        alike: dict[tuple[bytes | None, bool, bool], list[GroupKey]] = {}
+        # that the same keys cover.
+        alike: dict[tuple[bytes | None, bool, bool, tuple[bytes, ...]], list[GroupKey]] = {}
         scope = scope_of(state, patient)
         for group in groups:
             if not is_erased(scope, group.category):
                 category = group.category if group.category in named else None
                 covered = keys_cover(state, Target(*group, None, None))
-                alike.setdefault((category, group.author == own, covered), []).append(group)
+                governors = person.governors(patient, at_ms, group.author)
+                alike.setdefault((category, group.author == own, covered, governors), []).append(
+                    group
+                )
         self._alike = tuple(alike.values())
         each_period = max(1, len(alike)) * (_DECISION_COST + len(consents)) + len(groups)
         self.cost = (len(self._ends) - 1) * each_period
@@ -126,7 +131,7 @@ class PermittedPeriods:
 def _consents(
     state: DecodedState, patient: bytes, grantees: Collection[bytes]
 ) -> Iterator[ConsentEntry]:
-    for each in same_person(state, patient):
+    for each in person_of(state, patient).covering(patient):
         for grantee in grantees:
             listed = ACTIVE_CONSENTS.get(state, each, grantee)
             for consent in () if listed is None else listed.consents:

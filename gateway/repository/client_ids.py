@@ -33,7 +33,7 @@ from gateway.repository.context import Context
 from gateway.repository.errors import ledger_only
 from gateway.repository.store import ResourceStore
 from ledger import queries
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import SUFFIX_BYTES, new_record_id, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import ERASURE
@@ -136,7 +136,7 @@ def _outlives_patient(store: ResourceStore, alias: bytes) -> bool:
     """Returns whether the record `alias` still exists although its Patient has been erased. An
     import writes such a record to give an existing Patient an additional client-assigned id."""
     state = decoded(store.chain.state)
-    owners = same_person(state, owner_of(alias))
+    owners = person_of(state, owner_of(alias)).merged(owner_of(alias))
     patients = (record for each in owners for record, _ in store.persons.patients_of(each))
     return (
         _is_current(store, alias)

@@ -20,8 +20,7 @@ from gateway.repository.caller import Caller
 from gateway.repository.errors import to_problem
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import EMERGENCY_PURPOSE
-from ledger.access.task_queries import joined_from
-from ledger.identity.persons import join_of, same_person
+from ledger.identity.links import person_of
 from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader
 
@@ -155,23 +154,26 @@ class Context:
         return await executor.run(caller, work)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
-        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If a
-        join moves their records away, or has yet to bring some in, the response gets a warning.
-        Call this before fetching the records, or a join that finishes in between would go
-        unnoticed."""
-        if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
-            return tuple(patients)  # Even a warning would reveal something about another patient.
+        """Returns all pseudonyms of the people in `patients`, as `linked` does."""
 
         def fetch() -> tuple[bytes, ...]:
-            inventory = self.store.record_index.inventory
-            with self.store.chain.snapshot() as state:
-                ids = tuple(dict.fromkeys(one for it in patients for one in same_person(state, it)))
-                self.omitted.joined |= any(join_of(state, it) for it in ids)
-                earlier = {one for it in ids for one in joined_from(state, it)}
-                self.omitted.unmoved |= any(inventory.has_records(state, it) for it in earlier)
-            return ids
+            with self.store.reader.permissions_for(self.requester) as permissions:
+                return self.linked(permissions, patients)
 
         return await self.in_thread(fetch) if patients else ()
+
+    def linked(self, permissions: Permissions, patients: Iterable[bytes]) -> tuple[bytes, ...]:
+        """Returns `patients` and the pseudonyms that are merged or joined with them. If records
+        under a linked pseudonym are withheld, the response gets a warning. Blocking."""
+        found: list[bytes] = []
+        for patient in patients:
+            ids = person_of(permissions.state, patient).ids
+            if any(map(permissions.may_ask_about, ids)):
+                self.omitted.withheld |= any(map(permissions.withholds_linked, ids))
+                found += ids
+            else:  # Even a warning would tell an app something about another person.
+                found.append(patient)
+        return tuple(dict.fromkeys(found))
 
     async def logged(self, patients: Collection[bytes]) -> Self:
         """Logs an access to the records of `patients`, and returns a context that can search them.

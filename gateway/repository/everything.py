@@ -38,7 +38,7 @@ from gateway.repository.search_results import (
 )
 from gateway.repository.searchsets import search_entry, warning_entries
 from ledger import queries
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.schema.record import RECORD
 
 PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
@@ -128,7 +128,7 @@ async def _page(context: Context, parameters: _Parameters, position: Position | 
 
 async def open_patient(context: Context, patient: bytes, count: int) -> dict[bytes, Opened]:
     """Decrypts and indexes every record of the patient that the caller may see, including those
-    under merged pseudonyms. Logs one access per category and author. If there are more records than
+    under linked pseudonyms. Logs one access per category and author. If there are more records than
     the page size `count`, decrypts only those that are not indexed yet."""
 
     def needed(owner: bytes) -> tuple[bytes, ...] | None:
@@ -164,7 +164,7 @@ def _records(
     outside = dict(_outside(context, parameters)) if parameters.outside else {}
     with context.view() as view:
         owners, may_read = (
-            same_person(view.state, parameters.owner),
+            person_of(view.state, parameters.owner).ids,
             partial(context.caller.may, "r"),
         )
         wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)

@@ -63,7 +63,7 @@ from gateway.repository.search_results import (
     opened_for,
     read_page,
     scope_of,
-    with_merged,
+    with_linked,
 )
 from ledger import queries
 from ledger.access import patient_queries, task_queries
@@ -327,7 +327,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
     where the previous page ended, or None for the first page."""
     _check_simple(query)
     _check_audit(context, query)
-    query, tip_ms = await with_merged(context, query), context.store.chain.tip().timestamp_ms
+    query, tip_ms = await with_linked(context, query), context.store.chain.tip().timestamp_ms
     is_provenance = query.type == "Provenance"
     candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
     candidates = [each for each in candidates if _has_id(query, each.resource["id"])]

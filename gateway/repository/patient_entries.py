@@ -32,7 +32,8 @@ from gateway.records.writing import NewPatient
 from gateway.repository.context import Context
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.identity.persons import has_keys, same_person, survivor
+from ledger.identity.links import person_of
+from ledger.identity.persons import has_keys, survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.state import decoded
@@ -219,10 +220,11 @@ class PatientEntries:
         """Raises `FhirProblem` (403) if a human caller adds a patient number to a patient who has
         their own keys, or removes that patient's last number. Adding someone else's number would
         let the patient decrypt that person's records."""
-        ids, known = same_person(self._state, patient), self._store.known_patients
+        ids, known = person_of(self._state, patient).covering(patient), self._store.known_patients
         if self._is_service or not any(has_keys(self._state, each) for each in ids):
             return
-        stored = (person for each in ids for _, person in self._store.persons.patients_of(each))
+        merged = person_of(self._state, patient).merged(patient)
+        stored = (person for each in merged for _, person in self._store.persons.patients_of(each))
         before = {number for person in stored for number in known.numbers(person)}
         after = known.numbers(self._people[entry.index])
         if after - before or (before and not after):

@@ -39,7 +39,6 @@ from gateway.index.record_index_view import View
 from gateway.records.access_log import WAITING_MAX
 from gateway.repository.context import Context
 from ledger import queries
-from ledger.identity.persons import same_person
 from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -107,7 +106,7 @@ def note_unopened(context: Context, view: View, query: Query, opened: set[bytes]
     if len(owners) > NAMED_PATIENTS_MAX or not (query.type == "Patient" or (owners and all(alone))):
         context.omitted.unopened = True
         return
-    for owner in {one for each in owners - opened for one in same_person(view.state, each)}:
+    for owner in context.linked(view.permissions, owners - opened):
         with suppress(ReadError):
             context.omitted.unopened |= bool(context.missing(owner))
 

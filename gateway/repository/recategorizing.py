@@ -21,7 +21,7 @@ from gateway.repository.resources import still_cited
 from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.access.decision import is_restricted, target_of
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_erased, scope_of
@@ -81,7 +81,7 @@ class StoredRecords:
         along with one of `records`: a Binary whose securityContext is the record, or a Provenance
         or AuditEvent about it. If a resource has too many references to index, it is assumed to
         refer to every one of `records`."""
-        owners = {one for each in records for one in same_person(self.state, owner_of(each))}
+        owners = {one for each in records for one in person_of(self.state, owner_of(each)).ids}
         siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
         for kind, name in _FOLLOWERS:
             for follower, entry in self.store.record_index.entries(siblings, kind).items():
@@ -99,7 +99,7 @@ class StoredRecords:
             entry is not None
             and not entry.retracted
             and entry.organization == self.store.chain.member
-            and owner_of(part) in same_person(self.state, owner_of(record))
+            and owner_of(part) in person_of(self.state, owner_of(record)).ids
         )
 
 

@@ -24,7 +24,7 @@ from gateway.repository.search_results import find, index_batch
 from gateway.repository.transactions import StepResult, Transaction
 from gateway.repository.writes import Writes, retry_lost_races
 from ledger import queries
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import new_record_id
 from ledger.state import decoded
 from node.backend import Busy
@@ -134,7 +134,7 @@ class Repository(Context):
         def record_for(patient: bytes) -> bytes:
             return new_record_id(patient, self.random_for(entry, patient)(16), chain.owner)
 
-        for record in map(record_for, same_person(state, owner)):
+        for record in map(record_for, person_of(state, owner).merged(owner)):
             if queries.record(state, record) is not None:
                 return record, True
         return record_for(owner), False

@@ -27,7 +27,7 @@ from gateway.records.reading import Opened
 from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.identity.persons import links_of
+from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.records import careplans
 from ledger.records.scopes import scope_of
@@ -97,12 +97,14 @@ def resource_of(opened: Opened) -> Resource:
 
 def to_response_resource(store: ResourceStore, opened: Opened) -> Resource:
     """Parses a decrypted record and adds ledger data: the patient's response to a CarePlan, or a
-    Patient's links to merged patients. Does blocking I/O."""
+    Patient's links to other pseudonyms. Does blocking I/O."""
     resource = resource_of(opened)
     if resource["resourceType"] == "Patient":
         ledger = decoded(store.chain.state)
-        links = links_of(ledger, owner_of(opened.record))
-        return with_links(resource, (it for it in links if not scope_of(ledger, it.other).erased))
+        owner = owner_of(opened.record)
+        person = person_of(ledger, owner)
+        others = (it for it in person.ids if it != owner and not scope_of(ledger, it).erased)
+        return with_links(resource, person, owner, others)
     if resource["resourceType"] != "CarePlan":
         return resource
     if (found := _proposal(store, opened, resource)) is None:

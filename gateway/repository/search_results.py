@@ -34,7 +34,7 @@ from gateway.repository import patient_searches
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
 from ledger.access.decision import Decision
-from ledger.identity.persons import joined_to, survivor
+from ledger.identity.persons import survivor
 from ledger.ids import owner_of
 from ledger.schema.care import ERASED_RECORD
 from ledger.schema.person import LINKS_MAX
@@ -136,15 +136,15 @@ def check_not_separated(context: Context, patient_id: str) -> None:
         raise Erased
 
 
-async def with_merged(context: Context, query: Query) -> Query:
-    """Returns `query` with each reference to a patient extended to all pseudonyms that were merged
+async def with_linked(context: Context, query: Query) -> Query:
+    """Returns `query` with each reference to a patient extended to all pseudonyms that are linked
     with that patient, so that the search finds all of the person's records."""
     criteria: list[Criterion] = []
     for each in query.criteria:
         if isinstance(each, Filter) and each.parameter.kind == "reference":
             owners = await context.pseudonyms(scope_of(Query(query.type, (each,))).owners)
-            merged = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
-            criteria.append(replace(each, operands=(*each.operands, *merged)))
+            linked = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
+            criteria.append(replace(each, operands=(*each.operands, *linked)))
         else:
             criteria.append(each)
     return replace(query, criteria=tuple(criteria))

@@ -45,7 +45,7 @@ from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import new_record_id, owner_of
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
@@ -348,7 +348,9 @@ class Transaction:
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
             state = decoded(self._store.chain.state)
-            for each in same_person(state, chosen):  # The patient may have been merged since.
+            for each in person_of(state, chosen).merged(
+                chosen
+            ):  # The patient may have been merged since.
                 record = new if each == chosen else self._new_record(entry, each)
                 if queries.record(state, record) is not None:
                     return record_id(record)

@@ -19,11 +19,13 @@ from gateway.core.operator_file import OperatorFile, by_principal
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.key_grants import may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
+from gateway.keys.rights import changes_in
 from gateway.signin.apps.registry import App
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
+from ledger.identity.links import person_of
 from ledger.identity.proxies import is_active
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import is_erased, scope_of
@@ -136,7 +138,7 @@ class ReaderIntroducer:
                 continue
             seen.add((patient, actor))
             known = patient_queries.reader(state, patient, actor)
-            if known is not None and known.introduced_ms > changed_ms(state, patient):
+            if known is not None and known.introduced_ms > self._readers_since_ms(state, patient):
                 continue
             if (name := self._staff.name_of(actor)) is None:
                 continue
@@ -144,12 +146,24 @@ class ReaderIntroducer:
             if any(each.key for each in readers) and not is_erased(scope_of(state, patient), None):
                 yield _Introduction(access, name, readers)
 
+    def _readers_since_ms(self, state: DecodedState, patient: bytes) -> int:
+        """Returns when an ID last began to govern `patient`, or such an ID got new keys."""
+        rights, at_ms = person_of(state, patient).authorities(patient), self._chain.next_block_ms()
+        return max(
+            max(it.from_ms, changed_ms(state, it.governor)) for it in rights if it.from_ms <= at_ms
+        )
+
     def _readers(self, state: DecodedState, patient: bytes) -> tuple[Recipient, ...]:
-        """Returns the patient and the patient's active proxies as key recipients."""
+        """Returns the IDs that govern `patient`, and their active proxies, as key recipients."""
         at_ms = self._chain.next_block_ms()
-        appointments = APPOINTMENT.page(state, patient, APPOINTMENTS_SCAN_MAX)
-        proxies = [proxy for proxy, entry in appointments if is_active(entry, at_ms)]
-        people = [patient, *proxies[:PROXIES_MAX]]
+        governors = person_of(state, patient).governors(patient, at_ms)
+        proxies = [
+            proxy
+            for each in governors
+            for proxy, entry in APPOINTMENT.page(state, each, APPOINTMENTS_SCAN_MAX)
+            if is_active(entry, at_ms)
+        ]
+        people = dict.fromkeys((*governors, *proxies[:PROXIES_MAX]))
         found = [(each, queries.principal(state, each)) for each in people]
         return tuple(
             Recipient(each, entry.encryption_key) for each, entry in found if entry is not None
@@ -177,10 +191,16 @@ class ReaderIntroducer:
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[bytes]:
     """Yields the access ID of each read whose reader's name may have to be sealed to the
-    patient: the reads logged in `block`, and all reads of patients who got new keys in it."""
+    patient: the reads logged in `block`, and all reads of people with new keys or links."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms)
-    for patient in principals_with_new_keys(state, block):
+    changed = principals_with_new_keys(state, block)
+    changed += [
+        it.patients[0]
+        for it in changes_in(state, block).values()
+        if it.kind in {"merge", "join"} and it.status == "completed"
+    ]
+    for patient in sorted({one for each in changed for one in person_of(state, each).ids}):
         for key, _ in state.scan(ACCESS.prefix + patient):
             yield key.removeprefix(ACCESS.prefix)

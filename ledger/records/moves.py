@@ -99,7 +99,9 @@ def _erase_versions(
     MOVED.put(request.state, action.to, entry=MovedEntry(moved.record, moved.moved_ms, left))
 
 
-def _check_logged(request: Request, cited: bytes, record: bytes, change: IdentityChangeEntry) -> None:
+def _check_logged(
+    request: Request, cited: bytes, record: bytes, change: IdentityChangeEntry
+) -> None:
     """Rejects a move unless the access `cited` is a logged read of `record` by the proposer of the
     separation `change`."""
     access = ACCESS.get(request.state, cited)

@@ -379,9 +379,9 @@ class Conditions:
             return []
         owner = bytes.fromhex(name)[:OWNER_BYTES]
         if parameter.compartment:
-            return [self._keys.compartment(each) for each in visible.same_person(owner)]
+            return [self._keys.compartment(each) for each in visible.ids_of(owner)]
         is_patient = operand.type or OWNER_HEX.match(name)
-        aliases = visible.aliases(owner) if is_patient else ()
+        aliases = visible.ids_of(owner) if is_patient else ()
         return [self._keys.literal("Patient", each.hex()) for each in aliases]
 
 

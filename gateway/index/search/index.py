@@ -256,14 +256,11 @@ class Index:
                 f"UPDATE {table} SET grp = ? WHERE id = ?", [(grp, each[0]) for each in found]
             )
 
-    def relink(
-        self, rows: Rows, owner: bytes, persons: Sequence[bytes], aliases: Iterable[bytes]
-    ) -> None:
-        """Makes references to a person's other pseudonyms (`persons`) and former Patient ids
-        (`aliases`) lead to the Patient resources of the pseudonym `owner`. Chained searches, `_has`
-        and includes then work across merges and joins."""
+    def relink(self, rows: Rows, owner: bytes, persons: Sequence[bytes]) -> None:
+        """Makes references to a person's other pseudonyms (`persons`) lead to the Patient resources
+        of `owner`. Chained searches, `_has` and includes then work across merges and joins."""
         others = [self.keys.compartment(each) for each in persons if each != owner]
-        others += [self.keys.literal("Patient", each.hex()) for each in aliases if each != owner]
+        others += [self.keys.literal("Patient", each.hex()) for each in persons if each != owner]
         select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"
         for number, grp in rows.all(select, (self.keys.compartment(owner),)):
             merged = "FROM names WHERE id = ? AND merged = 1"

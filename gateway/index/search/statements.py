@@ -29,16 +29,14 @@ class ReaderFilter:
     """Limits a search to what one reader may see.
 
     `condition` takes a table alias, and returns SQL that is true for that table's visible rows.
-    `same_person` maps a pseudonym to all of that person's pseudonyms. `author`, if set, hides other
+    `ids_of` maps a pseudonym to all of that person's pseudonyms. `author`, if set, hides other
     authors' records, although `with_public` keeps organization-owned records visible.
     """
 
     condition: Callable[[str], str]
-    same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
+    ids_of: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
     author: bytes | None = None
     with_public: bool = False
-    aliases: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
-    """Maps a pseudonym to all of that person's pseudonyms, whether merged or joined."""
 
 
 EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")

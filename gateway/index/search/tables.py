@@ -53,7 +53,7 @@ SCHEMA: Final = Derived(
             " PRIMARY KEY (param, key, id) {include:bits, grp}) {clustered}"
         ),
         "CREATE INDEX refers_id ON refers (id, param, key, bits)",
-        # `merged` marks the names that a Patient has only because of a merge.
+        # `merged` marks the names that a Patient has only because of a merge or join.
         (
             "CREATE TABLE names (id bigint, key bigint, type {text}, merged bigint, grp bigint,"
             " PRIMARY KEY (key, id) {include:grp}) {clustered}"

@@ -23,6 +23,7 @@ from gateway.repository.export.jobs import File, Job
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from ledger import queries
+from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.schema.consent import ACTIVE_CONSENTS
 from ledger.schema.identity import OWNER
@@ -117,14 +118,16 @@ class _Run:
             state = permissions.state
             self._organizations = {owner for owner, _ in OWNER.scan(state)}
             for record in own:
-                job.registered.add(owner_of(record))
+                ids = person_of(state, owner_of(record)).ids
+                job.registered.update(ids)
                 first = queries.record_version(state, record, 1)
                 if first is not None and first.timestamp_ms > self._since_ms:
-                    self._new.add(owner_of(record))
+                    self._new.update(ids)
             if "consenting" in job.groups:
                 grantees = (self._store.chain.owner, job.requester.principal)
                 keys = (key for key, _ in ACTIVE_CONSENTS.scan(state))
-                patients = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
+                named = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
+                patients = {one for each in named for one in person_of(state, each).ids}
             self._waiting = sorted(patients | job.registered, reverse=True)
             # An unchanged record may refer to a Practitioner or Location that has changed.
             for owner in self._organizations if job.since_ms is not None else ():

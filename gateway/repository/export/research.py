@@ -13,7 +13,7 @@ from gateway.fhir.meta import is_ledgers
 from gateway.fhir.names import EXTENSION, MEMBER
 from gateway.fhir.outcome import CODES_URI
 from ledger import queries
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES
 from ledger.state import DecodedState
 
@@ -93,7 +93,7 @@ class Pseudonymizer:
                 return hashed(self.key, text)
             if queries.principal(self.state, named):
                 # Otherwise, an author could learn anyone's hashes by listing their ids in a note.
-                is_own = self.owner in same_person(self.state, named)
+                is_own = self.owner in person_of(self.state, named).ids
                 return hashed(self.key, text if is_own else f"{self.owner.hex()} {text}")
         return None
 

@@ -118,6 +118,8 @@ class Summary:
     resources: Mapping[str, Resource]
     sections: Mapping[Section, tuple[Sequence[str], Sequence[str]]]
     is_restricted: bool
+    is_withheld: bool = False
+    """Whether records under a linked pseudonym are withheld from the reader."""
 
     def document(self, author: Member, now_ms: int, unique: UUID) -> Resource:
         """Returns the summary as a FHIR document Bundle, written by the member `author`. `unique`
@@ -166,6 +168,9 @@ class Summary:
             heads = "".join(f"<th>{each}</th>" for each in (*_COLUMNS, "Author"))
             rows = "".join(f"<tr>{self._row(self.resources[each])}</tr>" for each in ids)
             body = f"<table><tr>{heads}</tr>{rows}</table>"
+        elif self.is_withheld:
+            found["emptyReason"] = concept(_EMPTY_REASON, "withheld")
+            body = "<p>Part of this patient's record is withheld, and may have entries.</p>"
         else:
             # Never `nilknown`: there may be records that the caller cannot see.
             found["emptyReason"] = concept(_EMPTY_REASON, "unavailable")

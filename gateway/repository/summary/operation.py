@@ -22,6 +22,7 @@ from gateway.repository.resources import Parties, resource_of
 from gateway.repository.search_results import ATTEMPTS_MAX, Scope, find, opened_for, read_page
 from gateway.repository.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
 from ledger import queries
+from ledger.identity.links import person_of
 from ledger.identity.persons import survivor
 from ledger.ids import owner_of, restricted_category
 from ledger.state import decoded
@@ -79,7 +80,7 @@ async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, s
     found = (await find(context, query, None)).found
     state = decoded(context.store.chain.state)
     owners = await context.in_thread(
-        lambda: {survivor(state, owner_of(it)) for it in found.matches}
+        lambda: {person_of(state, owner_of(it)).ids[0] for it in found.matches}
     )
     if not owners:
         raise unknown("http.identifier")
@@ -156,16 +157,15 @@ def _document(
 ) -> Resource:
     chain = context.store.chain
     state = decoded(chain.state)
-    person = survivor(state, persons[0])
 
     def preference(patient: Opened) -> tuple[bool, ...]:
-        author = patient.entry.organization
-        return author is not None, owner_of(patient.record) == person, author == chain.member
+        author, owner = patient.entry.organization, owner_of(patient.record)
+        return author is not None, owner == survivor(state, owner), author == chain.member
 
     subject = sorted(patients, key=preference, reverse=True)[:1]
     unnamed: Resource = {
         "resourceType": "Patient",
-        "identifier": [{"system": PRINCIPAL, "value": person.hex()}],
+        "identifier": [{"system": PRINCIPAL, "value": persons[0].hex()}],
     }
     warnings = [each.text for each in context.warnings()]
     sections = {
@@ -182,6 +182,7 @@ def _document(
         {record_id(record): resource_of(each) for record, each in entries.items()},
         sections,
         any(each.name.category in restricted for each in (*subject, *entries.values())),
+        context.omitted.withheld,
     )
     author, unique = Parties(state).member(chain.member), chain.random(16)
     return content.document(author, chain.clock.wall_ms(), UUID(bytes=unique, version=4))

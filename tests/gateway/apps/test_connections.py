@@ -290,9 +290,7 @@ async def test_a_connection_ends_with_its_listing_term_key_or_patient(
     assert stored() == 0
 
 
-async def test_a_connection_covers_a_merged_record(
-    harness: Harness, app: App, liz: Wallet
-) -> None:
+async def test_a_connection_covers_a_merged_record(harness: Harness, app: App, liz: Wallet) -> None:
     me, tokens = liz.principal.hex(), await app.connect(liz, await app.permit(liz))
     other = (await harness.a.post("/Patient", patient("Liz", "Duplicate"))).document["id"][:32]
     assert (await repaired(harness, "merge", {"patient": other, "into": me})).status == 200

@@ -22,7 +22,6 @@ from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG
 from gateway.hl7v2.message import parse
 from gateway.index import record_index_follower
-from gateway.patients import repairs
 from gateway.repository.caller import Caller
 from ledger import queries
 from ledger.access import decision, patient_queries
@@ -33,7 +32,7 @@ from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, message, open_ward, oru, pid
 from tests.gateway.http.harness import patient
-from tests.gateway.http.patients import agree, approve, repair, repaired
+from tests.gateway.http.patients import agree, approve, repaired
 from tests.support.waiting import async_until
 
 ANOTHER = "AE patient.another_person"

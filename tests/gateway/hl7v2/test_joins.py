@@ -10,7 +10,6 @@ from client.builder import Provision
 from client.wallets.wallet import load_wallet
 from gateway.patients import repairs
 from ledger.schema.identity_change import IdentityComplete
-from node.backend import Busy
 from tests.gateway.harness import SECRET, Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, oru, pid
 from tests.gateway.http.harness import patient
@@ -37,15 +36,18 @@ async def complete_join(ward: Ward) -> bytes:
 
 
 @pytest.mark.parametrize("orders", [1, pytest.param(22, marks=pytest.mark.long)])
-async def test_feed_is_acknowledged_right_after_a_join(ward: Ward, orders: int) -> None:
+async def test_feed_is_acknowledged_right_after_a_join(
+    hospitals: Hospitals, tmp_path: Path, orders: int
+) -> None:
     values: dict[str, Any] = {f"C{each}": each for each in range(100)}
-    await ward.accept(ADMISSION, *(oru(2, pid(), f"O{it}", **values) for it in range(orders)))
-    before = ward.versions().keys()
-    card = await complete_join(ward)
-    await ward.accept(adt("A08", 3, pid(), "V1", ward="ICU"))
-    await ward.harness.settled()
-    assert {each for each in ward.versions() if each[:16] != card} == before
-    assert b"ICU" in (await ward.harness.a.get(f"/Encounter?patient={card.hex()}")).body
+    async with open_ward(hospitals, tmp_path) as ward:
+        await ward.accept(ADMISSION, *(oru(2, pid(), f"O{it}", **values) for it in range(orders)))
+        before = ward.versions().keys()
+        card = await complete_join(ward)
+        await ward.accept(adt("A08", 3, pid(), "V1", ward="ICU"))
+        await ward.harness.settled()
+        assert {each for each in ward.versions() if each[:16] != card} == before
+        assert b"ICU" in (await ward.harness.a.get(f"/Encounter?patient={card.hex()}")).body
 
 
 @pytest.mark.parametrize("steps", [1, 3, 4])

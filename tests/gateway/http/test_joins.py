@@ -1,27 +1,24 @@
 """Hospital B joins its records about a person to the pseudonym on their card from hospital A."""
 
 from itertools import permutations, product
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from client.builder import Provision, ProxyScope
 from client.fhir_json import canonical
-from client.wallets.wallet import card as wallet_card
 from client.wallets.wallet import Wallet, new_wallet, recipient
+from client.wallets.wallet import card as wallet_card
 from gateway.core.contents import ciphertexts
-from gateway.epcis.service.supply import DEFAULTS
-from gateway.patients import repairs
 from gateway.repository.client_ids import ledger_id
 from ledger import queries
 from ledger.access.patient_queries import erasure
-from ledger.ids import emergency_summary, restricted_category
-from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace
+from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
-from tests.gateway.http.harness import Harness, Hospital, hospital, observation, patient, settled
-from tests.gateway.http.patients import agree, approve, change_of, repair, repaired, rewrite
+from tests.gateway.http.exports import allow, exported, manifest
+from tests.gateway.http.harness import Harness, Hospital, observation, patient
+from tests.gateway.http.patients import change_of, repair, repaired, rewrite
 
 NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
 BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
@@ -208,6 +205,39 @@ async def test_permission_covers_a_duplicate_once_the_merge_has_settled(
     wait_out(harness)
     assert await shown(harness.b, card.hex(), "1") == {"shown"}
     assert early == {"shown"}
+
+
+async def test_card_reaches_other_authors_after_the_waiting_period(harness: Harness) -> None:
+    _, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await allergic(harness.a, guest[:32])
+    await join(harness, guest, wallet)
+    assert await shown(harness.b, guest, "b") == {"warned"}
+    wait_out(harness)
+    assert await shown(harness.b, guest, "b") == {"shown"}
+
+
+async def test_incremental_export_gains_a_joined_record_and_loses_it(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await allergic(harness.b, guest)
+    await permit_a(harness, wallet, purposes=("HRESCH",))
+    allow(harness.a, "HRESCH")
+    path = "/Patient/$export?_type=AllergyIntolerance"
+    before = await manifest(harness.a, path)
+    assert not before["output"]
+    await join(harness, guest, wallet)
+    assert len(await exported(harness.a, f"{path}&_since={before['transactionTime']}")) == 1
+    await undo(harness, guest, card)
+    assert await exported(harness.a, path) == []
+
+
+async def test_staff_cannot_add_a_number_that_the_card_would_open(harness: Harness) -> None:
+    _, wallet = await harness.liz()
+    await join(harness, await admitted(harness), wallet)
+    resource = patient("Liz", "b", id="p-b")
+    resource["identifier"] += patient("Other")["identifier"]
+    assert b"patient.numbers_protected" in (await harness.b.put("/Patient/p-b", resource)).body
 
 
 async def test_repeated_put_does_not_undo_a_separation(harness: Harness) -> None:

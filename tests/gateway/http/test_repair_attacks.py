@@ -9,7 +9,7 @@ from chain.errors import Rejected
 from client.builder import Provision
 from client.wallets.wallet import card, new_wallet
 from gateway.core.follower import FollowedBlock
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.care import EmergencyClose
 from ledger.schema.identity_change import IdentityCancel, IdentityComplete
@@ -51,8 +51,8 @@ async def twins(harness: Harness, **request: Any) -> tuple[str, str]:
 
 
 def are_merged(harness: Harness, one: str, other: str) -> bool:
-    return bytes.fromhex(other) in same_person(
-        decoded(harness.solo.store.state), bytes.fromhex(one)
+    return (
+        bytes.fromhex(other) in person_of(decoded(harness.solo.store.state), bytes.fromhex(one)).ids
     )
 
 
