@@ -78,7 +78,7 @@ def find_patient(
 def _holders(store: ResourceStore, state: DecodedState, number: PatientNumber) -> list[Known]:
     """Returns the patients who have `number` or, if there are none, those who had it."""
     current, former = [], []
-    for record in _own_records(store, state, ("Patient", *number), (b"",)):
+    for record in _own_records(store, ("Patient", *number), (b"",)):
         if (entry := store.persons.entry(record)) is None:
             continue
         if format_number(*number) in entry.person.numbers:
@@ -117,14 +117,9 @@ def find_record(store: ResourceStore, converted: Converted, known: Known | None)
     """Returns the id of the stored record that `converted` updates, found by a key such as its
     order number, or None. Raises `Rejected` if that record does not belong to the message's
     patient, `known`, which is None for a new patient."""
-    state = decoded(store.chain.state)
-    ids = (
-        ()
-        if known is None
-        else person_of(state, owner_of(known.record)).merged(owner_of(known.record))
-    )
+    ids = _pseudonyms(store, known)
     key = (converted.type, converted.key_system, converted.key)
-    found = _own_records(store, state, key, ids if converted.per_patient else (b"",))
+    found = _own_records(store, key, ids if converted.per_patient else (b"",))
     own = [each for each in found if owner_of(each) in ids]
     if found and not own:
         text = f"the key of this {converted.type} belongs to another patient; check the patient "
@@ -152,15 +147,11 @@ def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: b
 def descendants(store: ResourceStore, document: Converted, known: Known | None) -> set[bytes]:
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""
-    state, system = decoded(store.chain.state), document.key_system
-    owners = (
-        ()
-        if known is None
-        else person_of(state, owner_of(known.record)).merged(owner_of(known.record))
-    )
+    system = document.key_system
+    owners = _pseudonyms(store, known)
     found, keys = set[bytes](), [document.key]
     while keys:
-        children = _own_records(store, state, (document.type, system + PARENT, keys.pop()), owners)
+        children = _own_records(store, (document.type, system + PARENT, keys.pop()), owners)
         new = sorted(set(children) - found)
         found.update(new)
         for entry in store.record_index.entries(new, document.type).values():
@@ -168,8 +159,16 @@ def descendants(store: ResourceStore, document: Converted, known: Known | None) 
     return found
 
 
+def _pseudonyms(store: ResourceStore, known: Known | None) -> tuple[bytes, ...]:
+    """Returns the pseudonyms under which this hospital files the data of the patient `known`."""
+    if known is None:
+        return ()
+    patient = owner_of(known.record)
+    return person_of(decoded(store.chain.state), patient).merged(patient)
+
+
 def _own_records(
-    store: ResourceStore, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
+    store: ResourceStore, key: tuple[str, str, str], owners: Sequence[bytes]
 ) -> list[bytes]:
     """Returns this organization's records about `owners` that match `key`, a (resource type,
     identifier system, identifier value). An empty ID in `owners` stands for all patients."""

@@ -1,4 +1,4 @@
-"""Rules for moving records after a separation or a join (invariant 17 of docs/ledger.md). Moving a
+"""Rules for moving records after a separation (invariant 17 of docs/ledger.md). Moving a
 record requires reading it, which is logged as an access by the person who proposed that change."""
 
 from collections.abc import Iterable
@@ -22,7 +22,7 @@ def check_movable(
     request: Request, change: IdentityChangeEntry, records: Iterable[bytes], field: str
 ) -> None:
     """Checks that `records` can move to another patient: the sender's organization must have
-    written them, and the proposer of the separation or join `change` must be able to read them."""
+    written them, and the proposer of the separation `change` must be able to read them."""
     actor = Actor(change.proposer.principal, change.organization)
     for record in records:
         _own(request, record, field)
@@ -68,9 +68,8 @@ def move(request: Request, action: RecordMove) -> None:
     if is_record_erased(request.state, action.to):
         raise Rejected("scope.erased", "to")
     is_whole = action.version == old.version
-    if not new.version == action.version <= old.version:
-        raise Rejected("record.not_copied", "version")
-    if new.retracted != (is_whole and old.retracted):
+    is_retracted = is_whole and old.retracted
+    if not new.version == action.version <= old.version or new.retracted != is_retracted:
         raise Rejected("record.not_copied", "version")
     is_taken = moved is not None and moved.record != action.record
     if is_taken or is_unfinished_copy(request.state, action.record):

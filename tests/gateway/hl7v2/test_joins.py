@@ -14,6 +14,7 @@ from tests.gateway.harness import SECRET, Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, oru, pid
 from tests.gateway.http.harness import patient
 from tests.gateway.http.patients import approve, repair
+from tests.support.waiting import async_until
 
 ALLERGY = "AL1|1|DA|PEN^Penicillin"
 ADMISSION, EARLIER = adt("A01", 1, pid(), "V1"), oru(2, pid(), "O1", K="earlier")
@@ -80,6 +81,7 @@ async def test_feed_continues_while_a_separation_is_interrupted(
             assert [each["meta"]["versionId"] for each in visits] in (["3"], [])
         await ward.accept(adt("A08", 4, pid(), "V1", ALLERGY), oru(5, pid(), "O1", K="later"))
         await ward.restart()
+        await async_until(lambda: not harness.a.gateway.failures.document()["count"])
         for _ in range(2):
             await harness.settled()
         assert [each[:16].hex() for each in ward.versions()] == [proposed["other"]] * 5

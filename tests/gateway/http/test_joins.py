@@ -13,7 +13,7 @@ from gateway.core.contents import ciphertexts
 from gateway.repository.client_ids import ledger_id
 from ledger import queries
 from ledger.access.patient_queries import erasure
-from ledger.schema.care import ErasureApprove, ErasureRequest
+from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest
 from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
 from tests.gateway.http.exports import allow, exported, manifest
@@ -184,7 +184,7 @@ async def test_emergency_for_the_card_opens_the_joined_summary(harness: Harness)
     builder = harness.builder(harness.a.staff["clinician"])
     builder.open_emergency(card, builder.note("why", card, (recipient(wallet),)))
     await harness.finish(builder)
-    urgent = {"Medlock-Purpose": "ETREAT"}
+    urgent = {"Purpose-Of-Use": "ETREAT"}
     assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"shown"}
     assert await shown(harness.a, card.hex(), "1", "routine", headers=urgent) == {"warned"}
     await undo(harness, guest, card)
@@ -192,7 +192,7 @@ async def test_emergency_for_the_card_opens_the_joined_summary(harness: Harness)
 
 
 @pytest.mark.parametrize("provision", [{}, {"data_period": Period(1, 1 << 42)}])
-async def test_permission_covers_a_duplicate_once_the_merge_has_settled(
+async def test_permission_covers_a_merged_duplicate(
     harness: Harness, provision: dict[str, Any]
 ) -> None:
     card, wallet = await harness.liz()
@@ -201,10 +201,7 @@ async def test_permission_covers_a_duplicate_once_the_merge_has_settled(
     pair = {"patient": duplicate[:32], "into": card.hex()}
     assert (await repaired(harness, "merge", pair)).status == 200
     await harness.grant(wallet, **provision)
-    early = await shown(harness.b, card.hex(), "1")
-    wait_out(harness)
     assert await shown(harness.b, card.hex(), "1") == {"shown"}
-    assert early == {"shown"}
 
 
 async def test_card_reaches_other_authors_after_the_waiting_period(harness: Harness) -> None:
@@ -362,8 +359,11 @@ async def test_proxy_and_erasure_reach_what_was_written_under_both_pseudonyms(
     assert any(map(attachments.has, digests))
     case = harness.builder(wallet).new_case(card)
     await harness.submit(wallet, ErasureRequest(case, None, ()))
-    while (entry := erasure(state, case)) and entry.status != "erased":
-        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
+    wait_out(harness)
+    for site, owner in zip((harness.a, harness.b), owners, strict=True):
+        for part, _ in ERASURE.page(state, owner, 9):
+            while (entry := erasure(state, part)) and entry.status != "erased":
+                await harness.submit(site.staff["administrator"], ErasureApprove(part))
     await harness.settled()
     assert not any(map(attachments.has, digests))
     for site in (harness.a, harness.b):

@@ -160,7 +160,7 @@ async def test_fhir_shows_a_merge_and_finds_both_records(harness: Harness) -> No
     assert reply.document["entry"][0]["response"]["location"].split("/")[1][:32] == second[:32]
 
 
-async def test_after_a_merge_readers_see_only_what_their_consent_covers(
+async def test_after_a_merge_a_permission_covers_both_pseudonyms(
     harness: Harness,
 ) -> None:
     first, second = await merged(harness)
@@ -171,8 +171,8 @@ async def test_after_a_merge_readers_see_only_what_their_consent_covers(
     await harness.grant(harness.wallet(bytes.fromhex(first[:32])), effect="permit")
     for each in (first, second):
         seen = await harness.b.get(f"/Patient/{each[:32]}/$everything")
-        assert {one["id"] for one in seen.resources} == {first, made[0]}
-    assert (await harness.b.get(f"/Observation/{made[1]}")).status == 403
+        assert {one["id"] for one in seen.resources} == {first, second, *made}
+    assert (await harness.b.get(f"/Observation/{made[1]}")).status == 200
 
 
 @pytest.mark.guarantee("P51")

@@ -350,6 +350,21 @@ def test_separation_is_withdrawn_if_its_denials_cannot_be_copied(harness: Harnes
     assert harness.submit("gateway-a", IdentityCancel(SEPARATION.change)).ok
 
 
+def test_partial_copy_erases_nothing(harness: Harness) -> None:
+    move = moving(harness)
+    assert harness.approved("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
+    erasing = replace(move, access=None)
+    assert harness.submit("gateway-a", erasing).code == "record.not_copied"
+    assert harness.submit("gateway-a", RecordRetract(OLD, 3), move).code == OK
+    assert not is_record_erased(DecodedState(harness.state), OLD)
+    another = replace(move, record=OTHER, access=read(harness, OTHER))
+    for wrong in (another, replace(move, version=3), replace(erasing, version=3)):
+        assert harness.submit("gateway-a", wrong).code == "record.not_copied"
+    assert harness.submit("gateway-a", RecordRetract(NEW, 3), replace(move, version=3)).code == OK
+    assert is_record_erased(DecodedState(harness.state), OLD)
+    assert harness.submit("gateway-a", replace(erasing, version=3)).code == "record.not_copied"
+
+
 def test_one_copy_replaces_one_record(harness: Harness) -> None:
     move = moving(harness)
     assert harness.approved("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
