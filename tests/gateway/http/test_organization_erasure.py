@@ -56,4 +56,4 @@ async def test_two_officers_erase_every_version(
             assert [each["id"] for each in (await member.get(url)).resources] == [kept]
     assert (await a.put(urls[0], place | {"id": amended})).status == 410
     attestations = (await run("auditor", "status", erasure)).document["attestations"]
-    assert {a.member, b.member} <= {it["organization"] for it in attestations if it["attested_ms"]}
+    assert {bool(each["attested_ms"]) for each in attestations} == {True}
