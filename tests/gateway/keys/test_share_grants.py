@@ -9,17 +9,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from client.builder import AccessClaim, Provision
 from client.crypto.category import CategoryKey
 from client.crypto.sealing import new_private_key
 from client.crypto.shares import combine
+from client.wallets.wallet import card
 from gateway.core import failures
 from gateway.core.errors import Unavailable
 from gateway.keys import share_grants, splitting
 from gateway.records.writing import Destination
 from gateway.repository.context import OmittedRecords
 from gateway.repository.errors import to_problem
-from ledger.access.patient_queries import epoch, is_erased
-from ledger.ids import emergency_summary, restricted_category
+from ledger.access.patient_queries import epoch, is_erased, key_grants_of
+from ledger.ids import emergency_summary, new_case_id, restricted_category
 from ledger.schema.consortium import (
     OrganizationRemove,
     OrganizationSuspend,
@@ -38,9 +40,11 @@ from ledger.schema.custodians import (
     Split,
 )
 from ledger.schema.identity import OrganizationRekey
+from ledger.schema.identity_change import IdentityApprove, IdentityComplete, PatientJoin
+from ledger.schema.person import PatientSeparate
 from ledger.schema.record import KeyGrant
 from ledger.state import decoded
-from tests.gateway.following import epochs, log
+from tests.gateway.following import Consumers, epochs, log
 from tests.gateway.harness import HOUR_MS, FourNodes, Harness, Hospitals
 from tests.gateway.http.harness import hide
 from tests.support.encryption import hybrid_key
@@ -129,6 +133,54 @@ async def test_reads_without_the_author_until_the_consent_ends(
     later = await write(harness)
     assert harness.name(later).epoch == 1
     assert split_of(harness, later) is not None
+
+
+async def test_custodians_and_rotation_follow_a_join(harness: Harness) -> None:
+    """Anna's card is from hospital B, and hospital A joins its own ID for her to it."""
+    anna, staff, writer = harness.anna, harness.hospitals.staff[A], harness.a.gateway.writer
+    service, doctor, officer = (staff[each] for each in ("service", "clinician", "auditor"))
+    builder = harness.b.chain.builder()
+    builder.register_patient(card(anna), anna.signing_key, harness.b.chain.recipient)
+    assert (await harness.finish(builder)).ok
+    builder = harness.builder(anna)
+    consent = builder.grant_consent(anna.principal, harness.a.chain.owner, Provision("permit"))
+    assert (await harness.finish(builder)).ok
+    await name(harness, M, W)
+    guest = writer.new_patient(demo_wallet=False)
+    to = Destination(guest.principal)
+
+    async def change(proposal: PatientJoin | PatientSeparate) -> None:
+        assert (await harness.submit(service, proposal)).ok
+        approval = IdentityApprove(proposal.change, officer.principal)
+        assert (await harness.submit(officer, approval)).ok
+
+    async def rotated_to(number: int) -> None:
+        parts = (*harness.name(record).parts[:3], number)
+        await async_until(lambda: epoch(harness.solo.store.state, *parts) is not None)
+
+    def shares() -> list[tuple[bytes, int]]:
+        granted = key_grants_of(harness.solo.store.state, guest.principal, 9)
+        return [(each.reader, len(each.entry.shares)) for each in granted]
+
+    record = (await writer.write([], lambda it: it.put(to, TEXT), patients=[guest])).outcome
+    join, undo = (new_case_id(it.principal, bytes(16), service.principal) for it in (guest, anna))
+    await change(PatientJoin(join, doctor.principal, anna.principal, ()))
+    assert (await harness.submit(anna, IdentityComplete(join))).ok
+    builder = harness.builder(anna)
+    builder.log_access(
+        AccessClaim(guest.principal, anna.principal, "PATRQT", "patient", None, (record,))
+    )
+    assert (await harness.finish(builder)).ok
+    async with running(harness, M, W):
+        await async_until(lambda: shares() == [(anna.principal, 2)])
+    consumers = Consumers(harness, harness.a)
+    async with consumers.following():
+        await rotated_to(1)
+        await consumers.settled()
+        await harness.revoke(consent)
+        await rotated_to(2)
+        await change(PatientSeparate(undo, doctor.principal, guest.principal, ()))
+        await rotated_to(3)
 
 
 async def test_new_patients_key_commits_with_its_shares(harness: Harness) -> None:

@@ -37,6 +37,7 @@ from tests.ledger.consent_harness import (
     decision,
     emergency,
     erasure,
+    everything,
     grant,
     hold,
     key_grant,
@@ -63,12 +64,15 @@ from tests.ledger.harness import (
     GENERAL,
     Harness,
     digest,
+    join_proposal,
     key,
     merger,
     person,
     put,
     record_of,
     recovery,
+    registration,
+    separation,
 )
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -402,6 +406,18 @@ def test_successor_handles_recoveries_and_merges(
     assert pending() == 0
     harness.register("anna again", "gateway-b")
     assert harness.approved("doctor-b", merger("anna", "anna again", "doctor-b")) == OK
+
+
+def test_data_controller_undoes_the_join_of_a_hospital_that_has_left(harness: Harness) -> None:
+    harness.register("anna", "gateway-b")
+    assert harness.submit("anna", grant(consent_of("anna", "hospital-a"))) == OK
+    assert harness.submit("gateway-a", registration("guest")) == OK
+    assert harness.approved("gateway-a", join_proposal("guest", "anna", "doctor-a"), "anna") == OK
+    leave(harness, "hospital-a")
+    for sender, code in (("admin-w", "identity.not_hospital"), ("doctor-b", "ok")):
+        assert decision(harness, "anna", everything("guest")).permit
+        assert harness.approved(sender, separation("anna", "guest", actor=sender)).code == code
+    assert not decision(harness, "anna", everything("guest")).permit
 
 
 def test_erasure_needs_no_attestation_from_former_or_later_members(

@@ -75,7 +75,11 @@ class Change:
 
     def finish(self) -> str:
         self.harness.pass_time(self.harness.parameters.recovery_wait_ms)
-        return self.send(IdentityComplete, "gateway-a")
+        return self.complete()
+
+    def complete(self) -> str:
+        needs_card = self.kind == "join" and self.status == "waiting"
+        return self.send(IdentityComplete, "anna" if needs_card else "gateway-a")
 
     def deny(self, grantee: str, **scope: tuple[str, ...]) -> None:
         consent = consent_of("anna", grantee, str(self.harness.height))
@@ -143,7 +147,7 @@ def test_approval_is_for_one_change_and_the_wait_follows_it(change: Change) -> N
     assert change.approve() == "identity.not_pending", "a second approval would restart the wait"
     harness.pass_time(harness.parameters.recovery_wait_ms - 3 * BLOCK_MS)
     assert change.send(IdentityComplete, "gateway-a") == "identity.not_due"
-    assert change.send(IdentityComplete, "gateway-a") == "ok"
+    assert change.complete() == "ok"
     assert (first.status, change.status) == ("proposed", "completed")
     assert change.approve() == change.finish() == "identity.not_pending"
     assert [it[1] for it in identity_changes_open(harness.state, "hospital-a", 9)] == [first.id]

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ledger import queries
 from ledger.access.consents import COPIED_CONSENTS_MAX
 from ledger.access.decision import Actor, Target, decide
-from ledger.identity import persons
+from ledger.identity.links import person_of
 from ledger.ids import organization_owner, restricted_category
 from ledger.records.scopes import is_record_erased
 from ledger.schema.identity_change import (
@@ -72,14 +72,14 @@ def _patients(harness: Harness) -> list[str]:
 
 
 def ids(harness: Harness, patient: str) -> tuple[bytes, ...]:
-    return persons.same_person(DecodedState(harness.state), person(patient))
+    return person_of(DecodedState(harness.state), person(patient)).ids
 
 
 def test_merge_sets_the_surviving_id(harness: Harness) -> None:
     assert ids(harness, "anna") == (ANNA,)
     assert merge(harness, "anna", "bert") == OK
     assert ids(harness, "anna") == ids(harness, "bert") == (BERT, ANNA)
-    (link,) = persons.links_of(DecodedState(harness.state), ANNA)
+    (link,) = person_of(DecodedState(harness.state), ANNA).links(ANNA, "replaced-by")
     assert (link.kind, link.organization) == ("replaced-by", "hospital-a")
     assert merge(harness, "anna", "bert") == "patient.merged_already"
     assert merge(harness, "bert", "anna") == "patient.merged_already"
@@ -141,13 +141,13 @@ def may_read(harness: Harness, patient: str) -> str:
     return decide(state, actor, target, "TREAT", harness.timestamp_ms).why
 
 
-def test_after_a_merge_permissions_keep_their_scope_and_denials_spread(
+def test_after_a_merge_permissions_and_denials_cover_both_ids(
     harness: Harness,
 ) -> None:
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))).code == OK
     assert merge(harness, "anna", "bert") == OK
     assert may_read(harness, "anna") == "consent.permits"
-    assert may_read(harness, "bert") == "nothing_permits"
+    assert may_read(harness, "bert") == "consent.permits"
     assert harness.submit("gateway-a", rotation(1)).code == OK
     denial = grant(consent_of("bert", "doctor-b"), "deny")
     assert harness.submit("bert", denial).code == OK
@@ -169,21 +169,6 @@ def test_separation_ends_the_epochs_of_both(harness: Harness) -> None:
         assert harness.submit("gateway-a", rotation(1, person(patient))).code == OK
 
 
-def test_patient_reads_under_both_ids_until_they_are_separated(harness: Harness) -> None:
-    def reads() -> list[bool]:
-        claims = (
-            (reader, access(str(harness.height), actor=reader, patient=owner, basis="proxy"))
-            for reader, owner in (("anna", "bert"), ("bert", "anna"))
-        )
-        return [harness.submit(*each).ok for each in claims]
-
-    assert reads() == [False, False]
-    assert merge(harness, "anna", "bert") == OK
-    assert reads() == [True, True]
-    assert separate(harness, "anna", "bert") == OK
-    assert reads() == [False, False]
-
-
 def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_each(
     harness: Harness,
 ) -> None:
@@ -203,7 +188,7 @@ def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_eac
         assert activate() == activate() == "identity.unconfirmed"
         assert harness.submit("auditor-a", IdentityApprove(each.change, person("auditor-a"))).ok
     assert (activate(), activate()) == ("identity.unconfirmed", OK)
-    read = access("read", actor="eve", patient="carl", basis="proxy")
+    read = access("read", actor="eve", patient="carl", basis="patient")
     assert not harness.submit("eve", read).ok
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("gateway-a", IdentityComplete(first_keys("eve").change)).ok
@@ -232,7 +217,7 @@ def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None
     assert harness.submit("gateway-a", registration("carl")).ok
     assert harness.submit("gateway-b", opening(carl)).ok
     assert harness.approved("doctor-a", merger("carl", "anna"), "anna").ok
-    claim = access("read", actor="anna", patient="carl", author=HOSPITAL_B, basis="proxy")
+    claim = access("read", actor="anna", patient="carl", author=HOSPITAL_B, basis="patient")
     assert harness.submit("anna", claim).code == "access.basis_not_active"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("anna", claim).ok
@@ -246,7 +231,7 @@ def test_id_merged_late_in_the_wait_of_first_keys_has_its_own_wait(harness: Harn
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.approved("doctor-a", merger("carl", "dora"), "dora").ok
     assert harness.submit("gateway-a", IdentityComplete(keys.change)).ok
-    claim = access("read", actor="dora", patient="carl", author=HOSPITAL_B, basis="proxy")
+    claim = access("read", actor="dora", patient="carl", author=HOSPITAL_B, basis="patient")
     assert harness.submit("dora", claim).code == "access.basis_not_active"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("dora", claim).ok

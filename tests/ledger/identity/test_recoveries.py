@@ -221,7 +221,7 @@ def test_rejects_merging_a_patient_with_keys_into_one_without(harness: Harness) 
     assert harness.submit("gateway-a", registration("anna")).ok
     assert harness.approved("doctor-a", merger("bert", "anna")).code == "patient.merge_loses_keys"
     assert harness.approved("doctor-a", merger("anna", "bert"), "bert").ok
-    assert readable(harness, "bert") == [HOSPITAL_A, HOSPITAL_B]
+    assert readable(harness, "bert") == [HOSPITAL_A]
 
 
 def test_recovery_replaces_the_keys_and_ends_all_epochs(waiting: Harness) -> None:
