@@ -115,6 +115,11 @@ def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
     return dict(pairs).get(category, category)
 
 
+def are_built_in(categories: tuple[bytes, ...], patient: bytes) -> bool:
+    """Returns True if all `categories` of `patient` have a counterpart under every other id."""
+    return set(categories) <= set(derived_categories(patient).values())
+
+
 def counterparts(categories: tuple[bytes, ...], patient: bytes, other: bytes) -> tuple[bytes, ...]:
     """Translates each of the `categories` of `patient` with `counterpart`."""
     return tuple(counterpart(each, patient, other) for each in categories)

@@ -21,6 +21,7 @@ from ledger.authority import is_organization_suspended, treats_patients
 from ledger.identity.links import Person, person_of
 from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import (
+    are_built_in,
     counterpart,
     grantee_of,
     organization_owner,
@@ -375,15 +376,24 @@ def covers_category(
     return effect == "deny" or category != restricted_category(patient)
 
 
+def reaches_category(entry: ConsentEntry, giver: bytes, patient: bytes, category: bytes) -> bool:
+    """Returns True if a consent of the id `giver` covers `category` of `patient`, which is the same
+    id or a linked one. Only built-in categories can be translated, so a denial of any other
+    category covers all such categories of a linked id."""
+    if giver != patient and category not in entry.categories:
+        is_unmatched = not are_built_in((category,), patient)
+        if entry.effect == "deny" and is_unmatched and not are_built_in(entry.categories, giver):
+            return True
+        category = counterpart(category, patient, giver)
+    return covers_category(entry.effect, entry.categories, giver, category)
+
+
 def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose) -> bool:
     """Returns True if the consent `entry` covers reading `target` for `purpose`.
 
     `patient` gave the consent. It is the id that `target` belongs to, or an id linked to it.
     """
-    category = target.category
-    if patient != target.patient and category not in entry.categories:
-        category = counterpart(category, target.patient, patient)
-    if not covers_category(entry.effect, entry.categories, patient, category):
+    if not reaches_category(entry, patient, target.patient, target.category):
         return False
     if purpose not in entry.covered_purposes:
         return False

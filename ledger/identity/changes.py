@@ -121,8 +121,11 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
     # Deciding for an unknown author leaves only permissions that no provisional key signed.
     categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
     targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
-    if not persons.has_keys(state, into) or not any(
-        decide(state, actor, each, "TREAT", at_ms).permit for each in targets
+    card = check_registered(state, into, "change")
+    if (
+        card.encryption_key is None
+        or card.provisional
+        or not any(decide(state, actor, each, "TREAT", at_ms).permit for each in targets)
     ):
         raise Rejected("patient.join_not_permitted", "into")
 

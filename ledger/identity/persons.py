@@ -33,7 +33,13 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
         raise Rejected("identity.unconfirmed", "change")
     _check_not_separated(one, patient, other, into)
     joins = one.join(patient), other.join(into)
-    if len({each.other for each in joins if each}) > 1:
+    if (
+        joins[0]
+        and joins[1]
+        and (
+            joins[0].other != joins[1].other or one.has_lapsed(joins[0]) != one.has_lapsed(joins[1])
+        )
+    ):
         raise Rejected("patient.joined", "into")
     # The card would come to govern the other id, whose own keys have not signed the join.
     gained = () if all(joins) or not any(joins) else other.ids if joins[0] else one.ids
@@ -44,9 +50,9 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
 
 def _check_not_separated(one: Person, patient: bytes, other: Person, into: bytes) -> None:
     # Linking the two directly corrects a wrong separation. An indirect link would hide that.
-    for each in one.merged(patient):
+    for each in one.ids:
         for link in one.links(each, "separated"):
-            if link.other in other.merged(into) and (each, link.other) != (patient, into):
+            if link.other in other.ids and (each, link.other) != (patient, into):
                 raise Rejected("patient.separated_already", "into")
 
 

@@ -11,7 +11,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.identity.links import person_of
 from ledger.identity.rekeying import rekeyings
-from ledger.ids import counterparts
+from ledger.ids import are_built_in, counterparts
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
@@ -100,7 +100,8 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
     """Forces new keys for future records in `categories` (all, if it is empty), under every id that
     a decision of `patient` can reach."""
     for each in person_of(request.state, patient).covered(patient):
-        end_epochs_of_id(request, each, counterparts(categories, patient, each))
+        is_exact = each == patient or are_built_in(categories, patient)
+        end_epochs_of_id(request, each, counterparts(categories, patient, each) if is_exact else ())
 
 
 def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -> None:
