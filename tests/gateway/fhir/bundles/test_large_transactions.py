@@ -30,6 +30,11 @@ COUNTED = (
 )
 
 
+@pytest.fixture(autouse=True)
+def quota_of_a_real_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(solo, "QUOTA_BYTES", PENDING_BYTES_MAX_DEFAULT)
+
+
 def admissions(count: int) -> Any:
     """Returns a bundle with a conditional Patient, an Observation and a Location per person."""
     bundle = transaction(
@@ -55,7 +60,8 @@ async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_pat
     threading.setprofile(note)
     try:
         async with served(hospitals, tmp_path) as harness:
-            for count in (2, 20, 80):
+            # The compared bundles take the same path, because neither fits inline.
+            for count in (2, 40, 160):
                 calls.clear()
                 reply = await harness.a.post(
                     "", admissions(count), who="service", headers=NO_WALLETS
@@ -65,9 +71,9 @@ async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_pat
                 counts[count] = Counter(calls)
     finally:
         threading.setprofile(None)
-    assert counts[20]["PatientEntries.assign"] >= 20
+    assert counts[40]["PatientEntries.assign"] >= 40
     # Linear growth gives 4 times as many calls, and quadratic growth 16 times.
-    assert not [name for name, many in counts[80].items() if many > 8 * counts[20][name] + 500]
+    assert not [name for name, many in counts[160].items() if many > 8 * counts[40][name] + 500]
 
 
 async def test_opens_categories_and_announces_attachments_in_batches(
@@ -104,13 +110,11 @@ async def test_opens_categories_and_announces_attachments_in_batches(
 )
 async def test_documented_numbers_of_new_patients_with_custodians(
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
     coverage: Coverage,
     has_allergy: bool,
     count: int,
     fits: bool,
 ) -> None:
-    monkeypatch.setattr(solo, "QUOTA_BYTES", PENDING_BYTES_MAX_DEFAULT)  # As on a real node.
     patients = [patient("Many", str(each)) for each in range(count)]
     allergies = [
         {

@@ -128,6 +128,8 @@ def made(kind: str, cases: dict[str, Case], differing: str, subject: str) -> dic
     found = json.loads(json.dumps(ABOUT_LIZ.get(kind, {})).replace(LIZ["reference"], subject))
     for name, case in cases.items():
         put(kind, found, case.path, case.wrong if name == differing else case.right)
+    if kind == "Location":
+        found["managingOrganization"] = {"display": "Hospital A"}
     return {"resourceType": kind, **found}
 
 
