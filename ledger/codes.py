@@ -73,9 +73,17 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The reader is blocked, or the reader's organization is suspended.",
             "Ask an administrator to lift the block, or wait until the suspension ends.",
         ),
+        "access.request_open": Explanation(
+            "The organization already has an open access request to this patient.",
+            "Wait until the patient answers that request or it expires.",
+        ),
         "access.resolved_already": Explanation(
             "This dispute is already resolved.",
             "No action is needed. The resolution is shown with the access.",
+        ),
+        "access.sender_denied": Explanation(
+            "The patient has denied access to the requester or their organization.",
+            "Ask again only after the patient has revoked the denial.",
         ),
         "access.unknown": Explanation(
             "No access request or logged access has this id.",
@@ -117,7 +125,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "careplan.not_reader": Explanation(
             "The clinician may not read all of the organization's records about this patient.",
-            "Ask a colleague whom the patient has not denied to change the plan.",
+            "Ask a colleague whom the patient has not denied to propose or change the plan.",
         ),
         "careplan.unknown": Explanation(
             "No care plan has this id.", "Check the id, or propose the plan first."

@@ -51,7 +51,8 @@ async def appoint(
 ) -> None:
     """Appoint a proxy, or replace their earlier appointment.
 
-    Prints a link that the proxy opens on their own device to co-sign the appointment.
+    Prints a link that the proxy opens on their own device to co-sign the appointment. Replacing an
+    appointment ends the permissions that the proxy gave under it.
     """
     until_ms = await expiry.resolve(session)
     patient = session.wallet.principal
@@ -73,7 +74,10 @@ async def appoint(
 @patient_option
 @personal_command
 async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
-    """Revoke a proxy's appointment, as the patient or the proxy."""
+    """Revoke a proxy's appointment, as the patient or the proxy.
+
+    The permissions that the proxy gave end too. Their denials stay.
+    """
     made = await session.submit(ProxyRevoke(session.patient(patient), proxy), proxy=proxy)
     print_document(made, f"proxy revoked at height {made['height']}")
 

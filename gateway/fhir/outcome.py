@@ -69,6 +69,7 @@ _FORBIDDEN: Final = frozenset(
         "access.basis_not_active",
         "access.not_reader",
         "access.reader_suspended",
+        "access.sender_denied",
         "careplan.not_author",
         "organization.former",
         "organization.suspended",

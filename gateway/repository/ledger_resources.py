@@ -67,6 +67,7 @@ from gateway.repository.search_results import (
 )
 from ledger import queries
 from ledger.access import patient_queries, task_queries
+from ledger.access.accesses import check_may_ask
 from ledger.access.care_relationships import is_grantee, may_know_of
 from ledger.access.decision import EMERGENCY_PURPOSE, Decision
 from ledger.ids import grantee_of, owner_of, restricted_category
@@ -305,13 +306,19 @@ def to_access_request(context: Context, step: Step) -> AccessRequest:
         pending = to_draft(step.resource, chain.member, context.store.time_zone)
     except FhirProblem as error:
         raise error.inside(expression) from None
-    return AccessRequest(
+    action = AccessRequest(
         chain.builder().new_case(pending.patient),
         pending.purposes,
         pending.categories,
         pending.valid_until_ms,
         None,
     )
+    # The gateway signs the request, so the ledger cannot tell which clinician is asking.
+    with chain.snapshot() as state:
+        check_may_ask(
+            state, context.requester.principal, chain.member, action, chain.next_block_ms()
+        )
+    return action
 
 
 def requested_consent(context: Context, request: AccessRequest) -> FoundVersion:

@@ -183,7 +183,7 @@ class ReaderIntroducer:
         try:
             await self._chain.commit(builder)
         except Rejected as error:
-            # The patient's records were erased in the meantime.
+            # The patient's records were erased in the meantime, or there were none to read.
             _LOG.info("the ledger rejected a reader's name: %s", error.code)
             return False
         return True

@@ -1,6 +1,7 @@
 """Rules for requesting, logging and disputing accesses (invariant 4 of docs/ledger.md)."""
 
 from collections.abc import Sequence
+from itertools import product
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access import local_log
 from ledger.access.cases import list_case
+from ledger.access.consents import denials
 from ledger.access.decision import (
     Actor,
     Target,
@@ -22,10 +24,10 @@ from ledger.access.decision import (
     reader_blocking_reason,
     target_of,
 )
-from ledger.authority import may_review, reviewer_of, reviewer_owner
+from ledger.authority import may_review, reviewer_of, reviewer_owner, treats_patients
 from ledger.identity.links import person_of
 from ledger.identity.proxies import check_end, check_registered, require_governor
-from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
+from ledger.ids import access_id, counterpart, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request, check_purpose
@@ -37,6 +39,7 @@ from ledger.schema.consent import (
     DISPUTE_OPEN,
     LOCAL_LOG,
     READER,
+    REQUEST_LATEST,
     STAFF_ACCESS,
     STAFF_ACCESSES,
     AccessDecide,
@@ -49,6 +52,7 @@ from ledger.schema.consent import (
     ConsentEntry,
     DisputedEntry,
     DisputeEntry,
+    LatestRequestEntry,
     LocalLogEntry,
     ReaderEntry,
     ReaderIntroduce,
@@ -56,8 +60,9 @@ from ledger.schema.consent import (
     StaffAccessEntry,
     StaffAccessesEntry,
 )
-from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
+from ledger.schema.fields import ALWAYS, BasisKind, Cited, Deferred, Purpose
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS
+from ledger.schema.record import CATEGORY
 from ledger.state import EntryReader
 
 STAFF_ACCESSES_MAX: Final = 1_000_000
@@ -79,6 +84,10 @@ def request_access(request: Request, action: AccessRequest) -> None:
     check_end(request.block.timestamp_ms, action.valid_until_ms, "valid_until_ms")
     if ACCESS_REQUEST.get(request.state, action.request) is not None:
         raise Rejected("access.exists", "request")
+    check_may_ask(request.state, request.sender, request.member, action, request.block.timestamp_ms)
+    _check_none_open(request, patient)
+    latest = LatestRequestEntry(action.request)
+    REQUEST_LATEST.put(request.state, patient, request.author, entry=latest)
     entry = RequestEntry(
         request.member,
         request.sender,
@@ -94,6 +103,36 @@ def request_access(request: Request, action: AccessRequest) -> None:
     )
     ACCESS_REQUEST.put(request.state, action.request, entry=entry)
     keep_note(request, patient, action.note)
+
+
+def check_may_ask(
+    state: EntryReader, requester: bytes, member: str, action: AccessRequest, at_ms: int
+) -> None:
+    """Rejects an access request if the patient has denied `requester` or their organization,
+    `member`. A member that treats patients can still ask for what a denial leaves out."""
+    patient, treats = owner_of(action.request), treats_patients(state, member)
+    grantees = (requester, organization_owner(member))
+    for each, grantee in product(person_of(state, patient).covering(patient), grantees):
+        asked = {*action.categories, *(counterpart(it, patient, each) for it in action.categories)}
+        for denial in denials(state, each, grantee, at_ms):
+            is_covered = (
+                denial.data_period is None
+                and not set(action.purposes).isdisjoint(denial.covered_purposes)
+                and not (denial.categories and asked.isdisjoint(denial.categories))
+            )
+            if is_covered or not treats:
+                raise Rejected("access.sender_denied", "request")
+
+
+def _check_none_open(request: Request, patient: bytes) -> None:
+    """Rejects an access request while the organization's last one to this person is open."""
+    for each in person_of(request.state, patient).ids:
+        if latest := REQUEST_LATEST.get(request.state, each, request.author):
+            entry = ACCESS_REQUEST.get(request.state, latest.request)
+            assert entry is not None, "an indexed access request is missing from the state"
+            end_ms = entry.valid_until_ms or ALWAYS.end_ms
+            if entry.effect is None and request.block.timestamp_ms < end_ms:
+                raise Rejected("access.request_open", "request")
 
 
 def decide_request(request: Request, action: AccessDecide) -> None:
@@ -407,6 +446,12 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
         raise Rejected("reader.not_colleague", "access")
     patient = owner_of(action.access)
     check_open(request.state, patient, (), "access")
+    # Any member can log a read of records that it never wrote, and could pass off text as a name.
+    is_real = access.basis == "consent" or any(
+        CATEGORY.get(request.state, patient, each.category, each.author) for each in access.contents
+    )
+    if (access.flagged or not is_real) and not treats_patients(request.state, request.member):
+        raise Rejected("owner.not_permitted", "access")
     entry = ReaderEntry(request.member, action.note, request.block.timestamp_ms)
     READER.put(request.state, patient, access.actor, entry=entry)
     keep_note(request, patient, action.note)

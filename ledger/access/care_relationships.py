@@ -48,6 +48,9 @@ def may_know_of(
             or substitutes
             or _must_review(view, staff.organization, patient)
         )
+    if staff.kind == "administrator":
+        # Administrators read no records, but approve their patients' erasures and identity changes.
+        return staff.organization == home and not is_suspended(view, actor)
     record_times = dict.fromkeys(_record_times(view, actor, patient, at_ms))
     ignored = {None} if as_author or staff.organization == home else {None, "author"}
     return any(

@@ -9,11 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from ledger.access.decision import Target
 from ledger.identity.proxies import check_registered, has_ended, require_governor
 from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
-from ledger.records.writers import ANY_CATEGORY, check_permitted, may_change_all
+from ledger.records.writers import ANY_CATEGORY, check_permitted, may_change, may_change_all
 from ledger.request import Request
 from ledger.schema.care import (
     CARE_PLAN,
@@ -36,6 +37,9 @@ def propose(request: Request, action: CarePlanPropose) -> None:
     check_registered(request.state, patient, "plan")
     check_open(request.state, patient, (), "plan")
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
+    own_records = Target(patient, ANY_CATEGORY, request.author, None, request.block.timestamp_ms)
+    if not may_change(request, request.sender, own_records):
+        raise Rejected("careplan.not_reader", "plan")
     if CARE_PLAN.get(request.state, action.plan) is not None:
         raise Rejected("careplan.exists", "plan")
     entry = _version(request, FIRST_VERSION, action.document)

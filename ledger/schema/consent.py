@@ -114,6 +114,8 @@ class ConsentRevoke(Record, frozen=True, tag="consent.revoke"):
 class AccessRequest(Record, frozen=True, tag="access.request"):
     """Asks a patient to grant the sender's organization a consent until `valid_until_ms`.
 
+    An organization can have one open request to a patient. A denied sender cannot ask.
+
     Sender: a clinician or a service.
     """
 
@@ -292,6 +294,12 @@ class RequestEntry(Record, frozen=True):
     decided_ms: Milliseconds | None
 
 
+class LatestRequestEntry(Record, frozen=True):
+    """An index entry that points to an access request."""
+
+    request: CaseId
+
+
 class DisputeEntry(Record, frozen=True):
     """A disputed access and its resolution.
 
@@ -400,6 +408,10 @@ ACTIVE_CONSENTS: Final = Table(
 """The ids of a patient's active consents for each organization or clinician."""
 ACCESS_REQUEST: Final = Table("access-request/", RequestEntry, binary("request"))
 """Access requests and the patients' decisions."""
+REQUEST_LATEST: Final = Table(
+    "request-latest/", LatestRequestEntry, binary("patient") + binary("organization")
+)
+"""Each organization's latest access request to a patient, the only one that can be open."""
 ACCESS: Final = Table("access/", AccessEntry, binary("access"))
 """The access log. Each patient's accesses are in chronological order."""
 DISPUTE: Final = Table("access-dispute/", DisputeEntry, binary("access"))

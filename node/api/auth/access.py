@@ -27,8 +27,10 @@ class Scope(Enum):
     """A permission granted to a token (RFC 6749 §3.3)."""
 
     LEDGER_READ = "ledger.read"
-    """The scope for services and administrators: read everything that nodes store, including who is
-    treated by whom. Content stays encrypted."""
+    """The scope for the services and administrators of the node's member or a regulator: read all
+    that nodes store, including who is treated by whom. Content stays encrypted."""
+    ORGANIZATION_READ = "organization.read"
+    """The token scope for listing the staff and open tasks of the caller's organization."""
     LEDGER_COMMON = "ledger.common"
     """The token scope for reading data that concerns no patient: goods, proposals and node
     status."""
@@ -97,11 +99,10 @@ SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
 PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
 """The access rule for patient routes. Handlers must check that the caller may see the patient."""
 
-_SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
 SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
-    "administrator": _SOFTWARE,
-    "service": _SOFTWARE,
+    "administrator": _STAFF | {Scope.ORGANIZATION_READ},
+    "service": _STAFF | {Scope.ORGANIZATION_READ},
     "clinician": _STAFF,
     "auditor": _STAFF | {Scope.LEDGER_AUDIT},
     "device": frozenset({Scope.LEDGER_SUBMIT}),
@@ -126,9 +127,14 @@ FHIR_KINDS: Final = frozenset(READER_KINDS)
 """The kinds of principals that can read records, and so can use their organization's FHIR API."""
 
 
-def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[AnyScope]:
-    """Returns all scopes that a principal of `member` can get at the node of `node_member`."""
+def scopes_of(
+    kind: PrincipalKind, member: str, node_member: str, *, regulator: bool = False
+) -> frozenset[AnyScope]:
+    """Returns all scopes that a principal of `member` can get at the node of `node_member`.
+    `regulator` says whether `member` is one."""
     scopes: frozenset[AnyScope] = SCOPES_OF_KIND.get(kind, frozenset())
+    if kind in OPERATORS and (regulator or member == node_member):
+        scopes |= {Scope.LEDGER_READ}
     if member != node_member:
         return scopes
     scopes |= EPCIS_SCOPES_OF_KIND.get(kind, frozenset())
@@ -162,11 +168,13 @@ def narrowed(allowed: frozenset[AnyScope], requested: Collection[str]) -> frozen
 @dataclass(frozen=True, slots=True)
 class KnownPrincipal:
     """A principal as the API sees it when authenticating a request. `keys` are its valid signing
-    keys on the ledger, and `registered` the keys that this node's operator has added for it."""
+    keys on the ledger, and `registered` the keys that this node's operator has added for it.
+    `scopes` are all that it can get at this node."""
 
     principal: bytes
     kind: PrincipalKind
     member: str
+    scopes: frozenset[AnyScope]
     keys: tuple[bytes, ...]
     registered: tuple[RegisteredKey, ...] = ()
     withheld: frozenset[AnyScope] = frozenset()

@@ -13,6 +13,7 @@ from aiohttp import web
 
 from client.wire import ASSERTION_TYPE
 from ledger import queries
+from ledger.authority import organization_of
 from ledger.ids import grantee_of, owner_of
 from ledger.schema.identity import PROXY_KINDS
 from ledger.state import decoded
@@ -81,7 +82,7 @@ async def sign_in(call: Call) -> web.Response:
                 "organization is still a member"
             ),
         )
-    scopes = _granted(form.get("scope"), known, api.backend.me)
+    scopes = _granted(form.get("scope"), known)
     if claims.issued_s is None:
         await api.backend.in_thread(lambda: api.expiry.admit(claims.expires_s))
     else:
@@ -165,7 +166,7 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
         consent = approval.consent
     elif not known.accepts(credential):
         raise _invalid_token()
-    elif not scopes <= (allowed := scopes_of(known.kind, known.member, api.backend.me)):
+    elif not scopes <= (allowed := known.scopes):
         scopes = narrowed(allowed, {scope.value for scope in scopes})
     who = (grant.principal, grant.party, known.kind, known.member)
     return Caller(*who, scopes, token_digest, credential, consent)
@@ -181,12 +182,14 @@ def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
         is_staff = entry.kind not in PROXY_KINDS
         if is_staff and former_member(decoded(state), entry.organization) is not None:
             return None
+        regulator = organization_of(decoded(state), entry.organization).role == "regulator"
+    scopes = scopes_of(entry.kind, entry.organization, api.backend.me, regulator=regulator)
     registered: tuple[RegisteredKey, ...] = ()
     is_own = entry.organization == api.backend.me and entry.kind in REGISTRABLE_KINDS
     if is_own and api.registered is not None:
         registered = tuple(it for it in api.registered.of(principal) if it.term == entry.term)
     return KnownPrincipal(
-        principal, entry.kind, entry.organization, keys, registered, withheld_from(entry)
+        principal, entry.kind, entry.organization, scopes, keys, registered, withheld_from(entry)
     )
 
 
@@ -201,8 +204,8 @@ def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None)
     return None if key is None else key.fingerprint
 
 
-def _granted(requested: str | None, known: KnownPrincipal, node_member: str) -> frozenset[AnyScope]:
-    allowed = scopes_of(known.kind, known.member, node_member) - known.withheld
+def _granted(requested: str | None, known: KnownPrincipal) -> frozenset[AnyScope]:
+    allowed = known.scopes - known.withheld
     granted = (
         allowed if requested is None else narrowed(allowed, set(requested.split()[:SCOPES_MAX]))
     )

@@ -1,7 +1,8 @@
 """Decides which patients' ledger entries a caller may see.
 
 Patients see their own entries, and proxies those of the patients who appointed them. Services and
-administrators see all entries. Other staff see those of patients with whom they have a care
+administrators see all entries at their own member's node, and a regulator's do so at any node.
+Other staff see those of patients with whom they have a care
 relationship (`ledger.access.care_relationships`), and otherwise only the records, categories and
 care plans that their own organization wrote. A proxy who is limited to some categories must filter
 lists by one of them. Denied requests get the same response as entries that do not exist.
@@ -9,31 +10,43 @@ lists by one of them. Denied requests get the same response as entries that do n
 
 from typing import Final
 
+from ledger import queries
 from ledger.access.care_relationships import may_know_of
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIANS
+from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIAN_PAIR, CUSTODIANS, KEY_HEIRS
 from ledger.schema.fields import Permission
-from ledger.schema.goods import EVENT, EVENT_NUMBER
-from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, PRINCIPAL, PROXY_KINDS, REKEYINGS
+from ledger.schema.goods import EVENT, EVENT_NUMBER, PARTY
+from ledger.schema.identity import (
+    ORGANIZATION,
+    ORGANIZATION_KEY,
+    PARAMETERS,
+    PRINCIPAL,
+    PROXY_KINDS,
+    REKEYINGS,
+)
 from ledger.schema.record import EPOCH, SCOPE
 from ledger.state import decoded
 from node.api.auth.access import Scope
 from node.api.server.calls import Call
-from node.api.server.paging import read_state
+from node.api.server.paging import or_404, read_state
 from node.api.server.problems import Problem, not_found
 from node.backend import Busy, is_current
 from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
     CUSTODIAN_NAMING.prefix,
+    CUSTODIAN_PAIR.prefix,
     CUSTODIANS.prefix,
     EVENT.prefix,
     EVENT_NUMBER.prefix,
+    KEY_HEIRS.key(),
     ORGANIZATION.prefix,
     ORGANIZATION_KEY.prefix,
+    PARAMETERS.key(),
+    PARTY.prefix,
     PRINCIPAL.prefix,
     REKEYINGS.key(),
 )
@@ -154,7 +167,27 @@ async def check_key(call: Call, key: bytes) -> None:
         raise Problem(
             403,
             "auth.state_key",
-            "only services and administrators may read this part of the state",
+            "only the services and administrators of this node or a regulator may read this key",
             field="path.key",
             fix="use a route that lists the patient's records or consents instead",
         )
+
+
+async def own_organization(call: Call) -> str:
+    """Returns the organization in the path. Raises a 403 `Problem` unless it is the caller's own or
+    the caller works for a regulator."""
+    member: str = call.arguments["member"]
+    own = call.authenticated.member
+    requested, callers = await read_state(
+        call, lambda state: (queries.organization(state, member), queries.organization(state, own))
+    )
+    or_404(requested, "organization", "path.member")
+    if member != own and or_404(callers, "organization", "path.member").role != "regulator":
+        raise Problem(
+            403,
+            "auth.organization",
+            "only a regulator's staff can see another organization's staff, tasks and accesses",
+            field="path.member",
+            fix=f"request the list for {own}",
+        )
+    return member

@@ -26,7 +26,7 @@ from ledger.state import StateReader, decoded
 from ledger.succession import acting_for
 from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
-from node.api.auth.visibility import is_or_acts_for
+from node.api.auth.visibility import is_or_acts_for, own_organization
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state
 from node.api.server.parameters import MEMBER, identifier, paginated
@@ -62,10 +62,14 @@ async def list_members(call: Call) -> Consortium:
     return await read_state(call, read)
 
 
-@ROUTES.get(endpoints.STAFF, scoped(Scope.LEDGER_READ), MEMBER, *paginated(16))
+@ROUTES.get(
+    endpoints.STAFF, scoped(Scope.LEDGER_READ, Scope.ORGANIZATION_READ), MEMBER, *paginated(16)
+)
 async def list_staff(call: Call) -> Page[StaffMember]:
     """Lists an organization's people, devices and services."""
-    member = call.arguments["member"]
+    member = (
+        call.arguments["member"] if call.may(Scope.LEDGER_READ) else await own_organization(call)
+    )
     found = await read_state(call, lambda state: queries.organization(state, member))
     or_404(found, "organization", "path.member")
 

@@ -6,7 +6,7 @@ without a gap, because events are read from the chain and not stored per client.
 disconnects between an alert and its transaction receives the alert again.
 
 Patients and proxies receive only heights and the alerts about patients whom they may see. Staff
-receive alerts about goods; services and administrators also receive those about all patients.
+receive alerts about goods; callers with `ledger.read` also receive those about all patients.
 """
 
 import asyncio

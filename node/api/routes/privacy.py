@@ -7,18 +7,17 @@ from typing import Any, Final, TypeVar
 from client import endpoints
 from client.models.paging import Page
 from client.models.patients import AccessCountPage, ListedAccess, ListedChange, PendingErasure
-from ledger import queries
 from ledger.access import task_queries
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
 from ledger.records.erasures import is_on_hold
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
+from node.api.auth.visibility import own_organization
 from node.api.routes.consents import listed_access
 from node.api.server.calls import Call
-from node.api.server.paging import or_404, read_page, read_state
+from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, paginated
-from node.api.server.problems import Problem
 from node.api.server.routing import Router
 
 T = TypeVar("T")
@@ -26,7 +25,7 @@ ROUTES: Final = Router()
 COUNTED_MAX: Final = 5_000
 """How many accesses one page of access statistics covers. Later pages count the rest."""
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
-_DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
+_DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ, Scope.ORGANIZATION_READ)
 """The access rule for listing erasures, identity changes and legal holds, which admits privacy
 officers, administrators and services."""
 _TIME_MAX: Final = 2**53 - 1
@@ -67,14 +66,14 @@ async def list_open_disputes(call: Call) -> Page[ListedAccess]:
 @ROUTES.get(endpoints.STAFF_ACCESSES, _AUDIT, MEMBER, *ACCESS_FILTERS, LIMIT)
 async def list_staff_accesses(call: Call) -> Page[ListedAccess]:
     """Lists the accesses by an organization's staff, oldest first."""
-    member = await _own_organization(call)
+    member = await own_organization(call)
     return await read_state(call, lambda state: access_page(state, member, call.arguments))
 
 
 @ROUTES.get(endpoints.ACCESS_COUNTS, _AUDIT, MEMBER, *ACCESS_FILTERS)
 async def count_staff_accesses(call: Call) -> AccessCountPage:
     """Counts an organization's reads of patient records, by purpose of use and legal basis."""
-    member = await _own_organization(call)
+    member = await own_organization(call)
 
     def read(state: StateReader) -> AccessCountPage:
         found, following = _staff_accesses(state, member, COUNTED_MAX, call.arguments)
@@ -141,27 +140,7 @@ def _staff_accesses(
 async def _task_page(call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
     """Returns a page of a privacy officer's open tasks for the organization in the URL. `query`
     reads them from the state, and `item` converts each one for the response."""
-    member = await _own_organization(call)
+    member = await own_organization(call)
     return await read_page(
         call, lambda state, *page: query(state, member, *page), lambda _, *row: item(*row)
     )
-
-
-async def _own_organization(call: Call) -> str:
-    """Returns the organization in the path. Raises a 403 `Problem` unless it is the caller's own or
-    the caller works for a regulator."""
-    member: str = call.arguments["member"]
-    own = call.authenticated.member
-    requested, callers = await read_state(
-        call, lambda state: (queries.organization(state, member), queries.organization(state, own))
-    )
-    or_404(requested, "organization", "path.member")
-    if member != own and or_404(callers, "organization", "path.member").role != "regulator":
-        raise Problem(
-            403,
-            "auth.organization",
-            "only a regulator's staff can see another organization's tasks and accesses",
-            field="path.member",
-            fix=f"request the list for {own}",
-        )
-    return member

@@ -39,11 +39,22 @@ def cli(patient_cli: PatientCommands) -> PatientCommands:
     return patient_cli
 
 
-def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
+def permit_billing(cli: PatientCommands) -> None:
+    """Lets hospital B, which has no node, see the patient's entries but not read for treatment."""
+    cli.ok("consent", "grant", "hospital-b", "--purpose", "HPAYMT", "--as", cli.patient)
+
+
+def test_denial_is_explained_only_to_a_member_that_may_see_the_patient(
+    cli: PatientCommands,
+) -> None:
+    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["number"] == "E034"
+    permit_billing(cli)
     denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
     assert (denied["number"], denied["exit_code"]) == ("E032", 5)
     assert denied["cause"].startswith("key.not_sealed_to_us: Access denied: no active consent")
 
+
+def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
     note = cli.file("note", CANARY)
     asked = cli.ok(
         *("access", "request", "--patient", cli.pseudonym, "--purpose", "TREAT"),
@@ -77,7 +88,7 @@ def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) 
     assert access["actor"] == cli.id_of("hospital-b")
 
     cli.ok("consent", "revoke", decided["consent"], "--as", cli.patient)
-    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["number"] == "E032"
+    assert cli.fails("record", "get", cli.record, "--as", "hospital-b")["number"] == "E034"
     assert cli.ok("consent", "list", "--as", cli.patient)["consents"] == []
     (ended,) = cli.ok("consent", "list", "--all", "--as", cli.patient)["consents"]
     assert ended["status"] == "ended"
@@ -85,6 +96,7 @@ def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) 
 
 def test_ledger_rejects_a_reader_from_another_organization(cli: PatientCommands) -> None:
     """Hospital A's clinician may read, but hospital B may not read on their behalf."""
+    permit_billing(cli)
     foreign = cli.id_of("hospital-a-doctor")
     failure = cli.fails("record", "get", cli.record, "--actor", foreign, "--as", "hospital-b")
     assert (failure["number"], "access.not_reader" in failure["cause"]) == ("E033", True)
@@ -243,6 +255,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     )["consent"]
     assert cli.ok(*explain)["cited"] == closer
     assert "the clinician, the category, the purpose" in cli.output(*explain)
+    permit_billing(cli)
     denied = cli.fails("record", "get", cli.record, "--as", "hospital-b")
     assert deny in denied["cause"]
     everything = cli.ok("consent", "explain", "--patient", patient, "--as", "hospital-b-doctor")
@@ -285,7 +298,7 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     summary = put["records"][0]["id"]
     doctor = cli.id_of("hospital-b-doctor")
     read = ("--purpose", "ETREAT", "--actor", doctor, "--as", "hospital-b")
-    assert cli.fails("record", "get", summary, *read)["number"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["number"] == "E034"
     start = ("emergency", "open", "--patient", cli.pseudonym, "--as", "hospital-b-doctor")
     assert cli.fails(*start)["number"] == "E070", "a reason is required"
     reason = cli.file("reason", CANARY)
@@ -303,7 +316,7 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     early = cli.fails(*review, "hospital-a-auditor")
     assert "emergency.not_ended" in early["cause"]
     cli.ok("emergency", "close", opened["emergency"], "--as", "hospital-b-doctor")
-    assert cli.fails("record", "get", summary, *read)["number"] == "E032"
+    assert cli.fails("record", "get", summary, *read)["number"] == "E034"
     assert "sender.wrong_kind" in cli.fails(*review, "hospital-b-doctor")["cause"]
     assert "emergency.not_reviewer" in cli.fails(*review, "hospital-b-auditor")["cause"]
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-a")
@@ -377,6 +390,7 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     readers = {(cli.id_of(each), "author") for each in ("hospital-a", "hospital-a-doctor")}
     assert {(each["actor"], each["basis"]) for each in accesses} == readers
     assert cli.ok("careplan", "show", plan, "--as", "hospital-a-doctor")["document"] is not None
+    permit_billing(cli)
     foreign = cli.ok("careplan", "show", plan, "--as", "hospital-b")
     assert (foreign["document"], foreign["versions"][0]["note"]) == (None, None)
     assert "this wallet cannot read the plan's content" in cli.output(
@@ -412,6 +426,7 @@ def give_key(cli: PatientCommands) -> None:
 def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCommands) -> None:
     """Once the hospital has opened a second category, the IDs alone do not identify either."""
     ask = ("access", "request", "--patient", cli.pseudonym, "--category", "general", "--as")
+    permit_billing(cli)
     cli.ok(*ask, "hospital-b")
     propose = ("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym)
     cli.ok(*propose, "--category", "ab" * 16, "--as", "hospital-a-doctor")
@@ -421,7 +436,8 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
     give_key(cli)
     cli.ok(*ask, "hospital-a")
     consent = cli.permit("--category", "general")
-    (listed,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
+    consents = cli.ok("consent", "list", "--as", cli.patient)["consents"]
+    (listed,) = (each for each in consents if each["categories"])
     assert (listed["id"], listed["categories"]) == (consent, [cli.category])
     assert "  general  " in cli.output("consent", "list", "--as", cli.patient)
     theirs = cli.output("consent", "list", "--patient", cli.pseudonym, "--as", "hospital-b")

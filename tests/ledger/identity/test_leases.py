@@ -41,7 +41,9 @@ def test_first_lease_enrolls_and_expires_after_five_minutes(harness: Harness) ->
     assert harness.submit("gateway-a", lease("ada")) == OK
     assert person("ada") in queries.staff_of(harness.state, "hospital-a", 10)
     harness.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
-    assert harness.submit("ada", request("first")) == OK
+    assert (
+        harness.submit("ada", request("first", until_ms=harness.timestamp_ms + 2 * BLOCK_MS)) == OK
+    )
     with pytest.raises(InvalidMessage, match="unknown_sender"):
         harness.submit("ada", request("second"))
     assert harness.submit("gateway-a", lease("ada")) == OK

@@ -37,7 +37,7 @@ async def test_permission_and_acceptance_end_with_the_appointment(
         assert (await harness.b.get(f"/CarePlan/{made}")).status == (200 if holds else 403)
         (consent,) = (await harness.a.get(f"/Consent?patient={patient.hex()}")).resources
         assert consent["status"] == ("active" if holds else "inactive")
-        assert ("extension" in (await harness.a.get(f"/CarePlan/{made}")).document) == holds
+        assert (b'"accept"' in (await harness.a.get(f"/CarePlan/{made}")).body) == holds
         for path in (f"patients/{patient.hex()}/careplans", f"careplans/{case.hex()}/versions"):
             assert (b'"accept"' in (await harness.a.get(f"{api}/{path}")).body) == holds
 

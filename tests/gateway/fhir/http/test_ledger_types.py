@@ -5,6 +5,7 @@ from base64 import b64decode
 import pytest
 
 from chain.receipt import RECEIPT
+from client.builder import Provision
 from gateway.fhir.identity import provenance_id
 from gateway.repository import ledger_resources
 from ledger.schema.consent import ACCESS_REQUEST
@@ -154,3 +155,13 @@ async def test_repeated_id_parameters_must_all_match(harness: Harness) -> None:
     one, other = (each["id"] for each in found.resources)
     for query, total in ((f"{one}&_id={other}", 0), (f"{one},{other}&_id={one}", 1)):
         assert (await harness.a.get(f"/Provenance?_id={query}")).document["total"] == total
+
+
+async def test_denied_or_repeated_access_request_is_refused(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    builder = harness.builder(wallet)
+    builder.grant_consent(pseudonym, harness.b.staff["clinician"].principal, Provision("deny"))
+    await harness.finish(builder)
+    for who, status in (("clinician", 403), ("service", 201), ("service", 422)):
+        reply = await harness.b.post("/Consent", proposed(pseudonym), who=who)
+        assert reply.status == status, reply.body

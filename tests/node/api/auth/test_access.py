@@ -23,7 +23,7 @@ EVERYONE = (
 )
 STAFF = {"administrator", "service", "clinician", "auditor", "other_administrator"}
 SUBMITTERS = {*STAFF, "device", "patient"}
-UNRESTRICTED = {"administrator", "service", "other_administrator"}
+ANY_OPERATOR = {"administrator", "service", "other_administrator"}
 OPERATORS = {"administrator", "service"}
 PUBLIC = {
     "/v1/network",
@@ -45,10 +45,10 @@ ALLOWED = {
     "getTransaction": SUBMITTERS,
     "getReceipt": SUBMITTERS,
     "listBlocks": STAFF,
-    "getBlock": UNRESTRICTED,
-    "getChain": UNRESTRICTED,
-    "listStaff": UNRESTRICTED,
-    "getStateEntry": UNRESTRICTED,
+    "getBlock": OPERATORS,
+    "getChain": OPERATORS,
+    "listStaff": ANY_OPERATOR,
+    "getStateEntry": OPERATORS,
     "putAttachment": SUBMITTERS,
     "getAttachment": STAFF | {"patient"},
     "listRecords": STAFF | {"patient"},
@@ -70,7 +70,7 @@ ALLOWED = {
     "getIdentity": STAFF | {"patient"},
     "listIdentityChanges": STAFF | {"patient"},
     "getIdentityChange": STAFF | {"patient"},
-    "listOpenIdentityChanges": UNRESTRICTED | {"auditor"},
+    "listOpenIdentityChanges": ANY_OPERATOR | {"auditor"},
     "openCosigning": SUBMITTERS,
     "postCosigningDraft": SUBMITTERS,
     "listHolds": STAFF | {"patient"},
@@ -81,8 +81,8 @@ ALLOWED = {
     "listUnreviewed": {"auditor"},
     "countStaffAccesses": {"auditor"},
     "listCases": {"auditor"},
-    "listPendingErasures": UNRESTRICTED | {"auditor"},
-    "listActiveHolds": UNRESTRICTED | {"auditor"},
+    "listPendingErasures": ANY_OPERATOR | {"auditor"},
+    "listActiveHolds": ANY_OPERATOR | {"auditor"},
     "getGenesis": SUBMITTERS,
     "getTimeProof": SUBMITTERS,
     "getHistoryProof": SUBMITTERS,
@@ -249,7 +249,7 @@ async def test_token_has_only_the_requested_scopes(node: Node) -> None:
 
 async def test_another_members_administrator_cannot_operate_this_node(node: Node) -> None:
     reply = await node.sign_in(node.assertion(node.cast.other_administrator))
-    assert reply.document["scope"] == "ledger.common ledger.read ledger.submit"
+    assert reply.document["scope"] == "ledger.common ledger.submit organization.read records.read"
     reply = await node.sign_in(node.assertion(node.cast.other_administrator), scope="node.operate")
     assert (reply.status, reply.document["error"]) == (400, "invalid_scope")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.api.auth.access import fhir, narrowed, scopes_of
+from node.api.auth.access import Scope, fhir, narrowed, scopes_of
 from node.api.auth.fhir_scopes import FHIR_ALL, FhirScope, parse
 from tests.node.api.conftest import Node
 
@@ -89,3 +89,8 @@ async def test_smart_configuration_advertises_fhir_scopes(node: Node) -> None:
     announced = set(document["scopes_supported"])
     assert {"system/*.read", "system/*.write", "system/*.rs", "system/*.cruds"} <= announced
     assert {"permission-v1", "permission-v2"} <= set(document["capabilities"])
+
+
+def test_only_a_regulators_operators_read_the_whole_ledger_elsewhere() -> None:
+    assert Scope.LEDGER_READ in scopes_of("administrator", ELSEWHERE, HERE, regulator=True)
+    assert Scope.LEDGER_READ not in scopes_of("clinician", ELSEWHERE, HERE, regulator=True)

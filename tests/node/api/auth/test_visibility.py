@@ -16,7 +16,10 @@ from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.ids import organization_owner
 from ledger.schema.care import EMERGENCY
+from ledger.schema.custodians import KEY_HEIRS
 from ledger.schema.fields import Purpose
+from ledger.schema.goods import PARTY
+from ledger.schema.identity import PARAMETERS
 from ledger.schema.record import RECORD, SCOPE
 from node.api.server.app import ROUTES
 from node.api.server.routing import Route
@@ -78,6 +81,9 @@ async def people(node: Node) -> dict[str, Wallet]:
         "service": cast.service,
         "clinician without consent": await enrolled(node, cast.other_administrator),
         "clinician with consent": await enrolled(node, cast.other_administrator),
+        "administrator elsewhere": cast.other_administrator,
+        "wholesaler's administrator": cast.wholesaler,
+        "wholesaler's service": await enrolled(node, cast.wholesaler, "service"),
         "auditor elsewhere": await enrolled(node, cast.other_administrator, "auditor"),
         "wholesaler's clinician": await enrolled(node, cast.wholesaler),
     }
@@ -163,3 +169,26 @@ async def test_raw_state_reveals_no_more_than_the_routes(
         assert (await ask("service", key)).status == 200
     for name in ("own clinician", "own auditor"):
         assert (await node.get("/v1/blocks/latest", people[name])).status == 403
+
+
+@pytest.mark.guarantee("P5")
+@pytest.mark.parametrize("name", ["wholesaler's administrator", "wholesaler's service"])
+async def test_another_members_node_serves_only_ones_own_work(
+    node: Node, people: dict[str, Wallet], name: str
+) -> None:
+    _, record = await with_a_record(node)
+    lists, own = ("staff", "erasures", "holds"), people[name].organization
+    for path in (
+        *("blocks/latest", "chain", f"state/{RECORD.key(record).hex()}"),
+        *(f"organizations/hospital-a/{each}" for each in lists),
+    ):
+        assert (await node.get(f"/v1/{path}", people[name])).status == 403, path
+    for path in (
+        *("members", "proposals"),
+        *(
+            f"state/{it.hex()}?proof=1"
+            for it in (PARAMETERS.key(), KEY_HEIRS.key(), PARTY.key("1"))
+        ),
+        *(f"organizations/{own}/{each}" for each in lists),
+    ):
+        assert (await node.get(f"/v1/{path}", people[name])).status == 200, path

@@ -63,8 +63,10 @@ async def test_lists_requests_with_the_patients_response(node: Node) -> None:
     asked = []
     for _ in range(3):
         builder = node.transactions.builder(node.cast.clinician)
-        asked.append(builder.request_access(node.cast.patient.principal, ("TREAT",)))
+        until_ms = node.clock.now_ms + 5_000
+        asked.append(builder.request_access(node.cast.patient.principal, ("TREAT",), (), until_ms))
         await committed(node, builder)
+        node.clock.now_s += 6
     found = await pages(node, f"/v1/patients/{owner}/requests")
     assert [each["id"] for each in found] == sorted(each.hex() for each in asked)
     entry = from_document(RequestEntry, found[0]["request"])
