@@ -30,7 +30,8 @@ class Scope(Enum):
     """The scope for the services and administrators of the node's member or a regulator: read all
     that nodes store, including who is treated by whom. Content stays encrypted."""
     ORGANIZATION_READ = "organization.read"
-    """The token scope for listing the staff and open tasks of the caller's organization."""
+    """The token scope for listing the staff and open tasks of the caller's organization, and for
+    copying the chain if that organization has a node."""
     LEDGER_COMMON = "ledger.common"
     """The token scope for reading data that concerns no patient: goods, proposals and node
     status."""

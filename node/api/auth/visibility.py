@@ -12,6 +12,7 @@ from typing import Final
 
 from ledger import queries
 from ledger.access.care_relationships import may_know_of
+from ledger.authority import organization_of
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
@@ -191,3 +192,17 @@ async def own_organization(call: Call) -> str:
             fix=f"request the list for {own}",
         )
     return member
+
+
+async def check_may_copy_chain(call: Call) -> None:
+    """Raises a 403 `Problem` unless the caller may read the whole ledger here, or their member has
+    a node, which receives every block anyway and may need a copy to start from."""
+    member = call.authenticated.member
+    entry = await read_state(call, lambda state: organization_of(decoded(state), member))
+    if entry.node is None and not call.may(Scope.LEDGER_READ):
+        raise Problem(
+            403,
+            "auth.organization",
+            "only a regulator or a member that has a node can copy the chain",
+            fix="announce your organization's node first",
+        )

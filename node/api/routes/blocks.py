@@ -23,7 +23,7 @@ from client.models.blocks import (
 from client.models.node import TimeProof
 from client.models.paging import Page
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
-from node.api.auth.visibility import check_key
+from node.api.auth.visibility import check_key, check_may_copy_chain
 from node.api.routes.attachments import OCTETS
 from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, BLOCKS_PAGE_MAX, CHUNK_S_MAX
@@ -73,7 +73,7 @@ async def get_block(call: Call) -> BlockDetails:
 
 @ROUTES.route(
     f"GET {endpoints.CHAIN_PATH}",
-    scoped(Scope.LEDGER_READ),
+    scoped(Scope.LEDGER_READ, Scope.ORGANIZATION_READ),
     responds_as(OCTETS, BYTES, "A chain export"),
     number("from", 1, 2**63 - 1, "the height of the first block", 1),
     problems=(503,),
@@ -82,8 +82,9 @@ async def get_chain(call: Call) -> web.StreamResponse:
     """Streams the blocks and then the state, in the format of `medlock chain export`.
 
     The export is a snapshot from the time of the request. A node serves one export at a time, and
-    drops a caller that stops reading.
+    drops a caller that stops reading. Without `ledger.read`, the caller's member must have a node.
     """
+    await check_may_copy_chain(call)
     if call.api.exporting.locked():
         raise Busy("chain.exporting", "this node is sending its chain to another caller")
     frames = export_chain(call.backend.store, call.backend.genesis, call.arguments["from"])

@@ -29,7 +29,7 @@ OPERATION_OUTCOME: Final[dict[str, Any]] = {
 _SECURITY: Final = "smart"
 _DESCRIPTIONS: Final = {
     Scope.LEDGER_READ: "Read everything that nodes store; for the node's member and regulators",
-    Scope.ORGANIZATION_READ: "List the staff and open tasks of the caller's organization",
+    Scope.ORGANIZATION_READ: "List one's own staff and tasks, and copy the chain for one's node",
     Scope.LEDGER_AUDIT: "Read the cases that privacy officers review, and their staff's accesses",
     Scope.LEDGER_SUBMIT: "Submit signed transactions and their attachments",
     Scope.RECORDS_READ: "Read entries about the caller and about patients whom they may see",
