@@ -73,6 +73,8 @@ class Sender:
     ) -> None:
         self._spool, self._transport, self._secret = spool, transport, secret
         self._journal, self._advance = journal, advance
+        self._erased: dict[str, Row] = {}
+        """The erased Patients, by name, for whom a later transaction may still have new care."""
 
     async def run(self) -> None:
         """Writes all resources, then applies the deletions. Raises `ApiError` if the node fails."""
@@ -137,11 +139,15 @@ class Sender:
             cycles.append(cycle)
             count, size = count + len(cycle), size + more
         await self._send(cycles)
+        for name in [each for each in self._erased if each in owners or None in owners]:
+            self._leave_out(self._erased.pop(name))
 
     async def _send(self, cycles: Cycles) -> None:
         """Sends resources in one transaction, and retries without those that the gateway rejects.
         Each item of `cycles` is one resource, or several that refer to each other in a cycle."""
         known: set[str] = set()
+        owners = {each.owner for cycle in cycles for each in cycle}
+        cycles = [[self._erased.pop(it)] for it in sorted(owners & self._erased.keys())] + cycles
         while rows := self._spool.queued([*chain.from_iterable(cycles)]):
             issues = await self._commit(rows, known)
             rows += [each for each in rows if each.name in known]
@@ -160,6 +166,12 @@ class Sender:
                 if code == _KNOWN and row.name not in known:
                     known.add(row.name)
                     continue
+                if code == "patient.erased" and row.type == "Patient":
+                    # This transaction has no new care. The Patient is sent again with the next one.
+                    for each in self._spool.queued([it for it in rows if it != row]):
+                        self._leave_out(each)
+                    self._erased[row.name] = row
+                    return
                 field = place[2] if place and place[2] else ""
                 cycle = next(each for each in cycles if row in each)
                 self._fail(row, cycle, InvalidMessage(code, field, issue["details"]["text"]))
@@ -217,20 +229,23 @@ class Sender:
             self._spool.run(_OMIT, row.name)
         rows = [row] if is_erased else cycle
         failed: Iterator[tuple[Row, InvalidMessage]] = ((each, problem) for each in rows)
-        if code == "patient.erased" or any(each.name == row.owner for each in rows):
-            # The patient's other resources could be misfiled, or register an erased patient again.
+        if any(each.name == row.owner for each in rows):
+            # The patient's other resources could be misfiled.
             rest = InvalidMessage("import.patient_rejected", cause="its Patient was rejected")
             failed = chain(failed, ((each, rest) for each in self._spool.of_owner(row.owner)))
         for each, error in failed:
             if is_erased:
-                self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", each.name)
-                self._finish(each, "erased")
+                self._leave_out(each)
             elif code in _MAY_PASS:
                 stored = json.dumps((error.code, error.field, error.cause))
                 self._spool.move(each.name, "queued", "waiting", stored)
             elif self._spool.move(each.name, "queued", "done"):
                 self._spool.reject(each.place, error)
                 self._advance()
+
+    def _leave_out(self, erased: Row) -> None:
+        self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", erased.name)
+        self._finish(erased, "erased")
 
     def _finish(self, row: Row, outcome: str) -> None:
         self._spool.counts[outcome] += self._spool.move(row.name, "queued", "done")

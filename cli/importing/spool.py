@@ -26,7 +26,7 @@ from client.fhir_json import Number, Value, compact
 from gateway.fhir.bundles import Resource
 from gateway.fhir.definitions import resource_definition
 from gateway.fhir.demographics import contradictions, demographics_of
-from gateway.fhir.identity import ID, to_record
+from gateway.fhir.identity import ID, IMPORT_ID_DIGITS, to_record
 from gateway.fhir.meta import is_ledgers, with_meta
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.ownership import (
@@ -186,8 +186,8 @@ class Spool:
                 self.reject(each.place, InvalidMessage("import.reused_id", cause=cause))
 
     def _name(self, kind: str, key: str) -> str:
-        # 40 digits, because ids of 32 or 64 are the gateway's own.
-        return f"{kind}/{sha256(ascii((self._source, kind, key)).encode()).hexdigest()[:40]}"
+        digest = sha256(ascii((self._source, kind, key)).encode()).hexdigest()
+        return f"{kind}/{digest[:IMPORT_ID_DIGITS]}"
 
     def _add(self, item: Item) -> None:
         match item.entry:

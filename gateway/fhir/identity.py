@@ -22,6 +22,8 @@ ACCESS_BYTES: Final = 40
 FOREVER_MS: Final = 253_402_300_800_000
 """The start of the year 10000 in Unix ms. FHIR cannot express this or any later time."""
 
+IMPORT_ID_DIGITS: Final = 40
+"""The number of hex digits in the ids that imports assign. The gateway's own have 32 or 64."""
 PATIENT_ALIAS: Final = "alias-of-patient-"
 """The id prefix of a Basic resource that gives a patient another id. With the id
 `alias-of-patient-X`, it makes references to `Patient/X` resolve to the patient that it is about."""

@@ -64,6 +64,12 @@ _TYPES: Final = {
     "proxy": "RelatedPerson",
     "service": "Device",
 }
+KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
+"""A resource from HL7 v2 gets an identifier by which later messages find it. That identifier's
+system is this prefix followed by the sender's name."""
+PARENT: Final = ":parent"
+"""The suffix of the identifier system with which an addendum or replacement names its original."""
+EVENT_TIME: Final = f"{EXTENSION}event-time"
 
 
 def reference_to(party: Party) -> Resource:

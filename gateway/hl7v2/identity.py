@@ -14,9 +14,10 @@ from msgspec import structs
 from client.bundle import objects_at
 from gateway.fhir.demographics import Demographics, changes, demographics_of, format_number
 from gateway.fhir.identity import to_record
-from gateway.fhir.names import Resource
+from gateway.fhir.names import PARENT, Resource
 from gateway.hl7v2.message import Problem, Rejected
-from gateway.hl7v2.resources import PARENT, Converted, PatientNumber, Person
+from gateway.hl7v2.resources import Converted, PatientNumber, Person
+from gateway.index.outside_names import Identifier
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import target_of
@@ -172,8 +173,7 @@ def _own_records(
 ) -> list[bytes]:
     """Returns this organization's records about `owners` that match `key`, a (resource type,
     identifier system, identifier value). An empty ID in `owners` stands for all patients."""
-    index = store.record_index
-    found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
+    found = store.names.with_identifier(Identifier(*key), owners)
     for record in found:
         if not is_own(store, record):
             raise Busy("gateway.behind", "the gateway is still erasing or moving these records")

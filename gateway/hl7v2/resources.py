@@ -1,23 +1,17 @@
 """Defines the result of converting an HL7 v2 message, and applies it to stored FHIR resources."""
 
 import uuid
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.invariants import violations
-from gateway.fhir.names import EXTENSION, Resource
+from gateway.fhir.names import EVENT_TIME, EXTENSION, PARENT, Resource
 from gateway.hl7v2.message import Problem
 
-KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
-"""Each stored resource gets an identifier by which later messages find it. That identifier's system
-is this prefix followed by the sender's name."""
-PARENT: Final = ":parent"
-"""The suffix of the identifier system with which an addendum or replacement names its original."""
-EVENT_TIME: Final = f"{EXTENSION}event-time"
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
 RESTRICTED: Final[Resource] = {
     "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
@@ -118,6 +112,30 @@ class Conversion:
     persons: tuple[Person, ...] = ()
     resources: tuple[Converted, ...] = ()
     warnings: tuple[Problem, ...] = ()
+
+
+def without(conversion: Conversion, dropped: Collection[str]) -> Conversion:
+    """Returns `conversion` without the resources whose temporary URNs are `dropped`, and without
+    the references to them."""
+
+    def is_kept(value: Value) -> bool:
+        return not isinstance(value, dict) or value.get("reference") not in dropped
+
+    def unlinked(element: Resource) -> Resource:
+        kept: Resource = {}
+        for name, value in element.items():
+            if isinstance(value, list):
+                value = list(filter(is_kept, value))  # noqa: PLW2901
+            elif isinstance(value, dict) and is_kept(value):
+                value = unlinked(value)  # noqa: PLW2901
+            if is_kept(value) and value not in ([], {}):
+                kept[name] = value
+        return kept
+
+    resources = (each for each in conversion.resources if each.placeholder not in dropped)
+    return replace(
+        conversion, resources=tuple(replace(it, changes=unlinked(it.changes)) for it in resources)
+    )
 
 
 def placeholder_of(digest: str) -> str:

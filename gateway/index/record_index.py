@@ -28,7 +28,7 @@ from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
-from gateway.fhir.identity import RECORD_BYTES, to_pseudonym, to_record
+from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.names import source_of
 from gateway.fhir.ownership import SHAREABLE_TYPES
@@ -38,7 +38,7 @@ from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
-from gateway.index import erased_names, visibility
+from gateway.index import visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
@@ -128,7 +128,6 @@ class RecordIndex:
         # Rows depend on HL7's search parameters, and have local dates and permission groups.
         inputs = crc32(TEXT), zone_fingerprint(time_zone), visibility.SCHEMA.fingerprint
         self._index = Index(self._database, chain.owner, inputs=inputs)
-        self._database.declare(erased_names.SCHEMA)
         self.visibility = Visibility(
             self._database,
             chain,
@@ -183,12 +182,6 @@ class RecordIndex:
         with self._database.reading() as rows:
             return self._index.own_patients(rows)
 
-    def erased_among(self, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
-        """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps
-        each one found to True if all of the patient's data was erased, and otherwise to False."""
-        with self._database.reading() as rows:
-            return erased_names.among(rows, suffixes)
-
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes
     ) -> list[bytes]:
@@ -201,14 +194,16 @@ class RecordIndex:
         with self._database.reading() as rows:
             return self._index.with_identifier(rows, resource_type, identifier, owner)
 
-    def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
-        """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
-        Does not check permissions."""
+    def entries(
+        self, records: Sequence[bytes], resource_type: str | None = None
+    ) -> dict[bytes, Entry]:
+        """Maps each of `records` to its indexed search parameter values, or only those that are a
+        `resource_type`. Does not check permissions."""
         with self._database.reading() as rows:
             return {
                 record: self._index.entry(rows, known.id)
                 for record, known in self._index.known(rows, records).items()
-                if known.searchable and known.type == resource_type
+                if known.searchable and resource_type in {None, known.type}
             }
 
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
@@ -299,9 +294,6 @@ class RecordIndex:
         """Deletes the index rows and demographics of `record`. If that is None, deletes those of
         `category` or, if that is None too, of `owner`, together with the keys in the vault."""
         with self._database.writing() as rows:
-            with self._chain.snapshot() as state:
-                keys = state.scan(RECORD.prefix + (record or owner))
-                self._note_erased(state, (key[-RECORD_BYTES:] for key, _ in keys))
             if record is not None:
                 self._index.remove(rows, [record])
             else:
@@ -310,20 +302,6 @@ class RecordIndex:
             self.visibility.forget(rows, owner, category, record)
             self.persons.forget(owner, category, record)
         self.inventory.forget(owner)
-
-    def _note_erased(self, state: DecodedState, records: Iterable[bytes]) -> None:
-        """Remembers the client-assigned ids of this organization's erased records among `records`,
-        so that no import brings them back."""
-        erased = [
-            each
-            for each in records
-            if erased_names.is_erased_record(state, each)
-            and (entry := queries.record(state, each)) is not None
-            and entry.organization == self._chain.member
-        ]
-        if erased:
-            with self._database.writing() as rows:
-                erased_names.remember(rows, state, erased)
 
     @asynccontextmanager
     async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
@@ -423,7 +401,6 @@ class RecordIndex:
         outdated version in the index. Up-to-date records are skipped unless `force` is set."""
         wanted, outdated, indexed = [], [], self.known(records)
         with self._chain.snapshot() as state:
-            self._note_erased(state, (each for each in records if each not in indexed))
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
                 if entry is None or (known and known.version == entry.version and not force):

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from chain.errors import InvalidMessage, Rejected
 from gateway.core.chain import Chain, NoQuorum
@@ -32,6 +32,14 @@ DECLARE_POLL_S: Final = 1.0
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
 """A blocking callback (owner, category, record) that durably deletes local data about the record or
 category, or about the whole owner if both are None."""
+
+
+class ErasedNames(Protocol):
+    """Keeps the names of erased records, so that no write brings the records back."""
+
+    def remember(self, erasure: bytes) -> None: ...
+
+    async def publish(self) -> None: ...
 
 
 async def declare_object_store(chain: Chain) -> None:
@@ -60,6 +68,7 @@ class Eraser(BlockConsumer):
         self,
         chain: Chain,
         database: Database,
+        names: ErasedNames,
         forget: Sequence[Forget],
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
@@ -71,6 +80,7 @@ class Eraser(BlockConsumer):
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database
+        self._names = names
         self._chain = chain
         self._forget = list(forget)
 
@@ -79,7 +89,7 @@ class Eraser(BlockConsumer):
 
     async def consume(self, block: FollowedBlock) -> None:
         """Deletes the data that `block` erased or moved, and attests each erasure."""
-        for erasure in _approved(block):
+        for erasure in approved_erasures(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
@@ -103,6 +113,7 @@ class Eraser(BlockConsumer):
         )
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
+        await self._chain.in_thread(partial(self._names.remember, erasure))
         for record in entry.records or (None,):
             await self._chain.in_thread(
                 partial(self.forget, owner_of(erasure), entry.category, record)
@@ -110,6 +121,10 @@ class Eraser(BlockConsumer):
         await self._chain.in_thread(self._database.purge)
         # The attachments were marked as erased before their tombstones entered the state.
         await self._chain.finish_erasures()
+        try:
+            await self._names.publish()
+        except Rejected as error:  # A suspended member must still attest.
+            _LOG.warning("erased names reach the chain only with the next erasure: %s", error.code)
         await self._attest(erasure)
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
@@ -139,7 +154,8 @@ class Eraser(BlockConsumer):
             _LOG.info("attested an erasure")
 
 
-def _approved(block: FollowedBlock) -> list[bytes]:
+def approved_erasures(block: FollowedBlock) -> list[bytes]:
+    """Returns the IDs of the erasures that `block` approves or continues."""
     return list(
         dict.fromkeys(
             each.action.erasure for each in block.actions if isinstance(each.action, ErasureApprove)

@@ -6,13 +6,11 @@ for records that its organization wrote. Aliases in references are replaced by l
 resource is stored, so reassigning an alias cannot redirect a reference.
 """
 
-import hmac
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
-from chain.errors import Rejected
 from client.crypto.sealing import Random
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import (
@@ -23,28 +21,23 @@ from gateway.fhir.identity import (
     to_pseudonym,
     to_record,
 )
-from gateway.fhir.outcome import Issue, problem, problem_for
+from gateway.fhir.outcome import problem
 from gateway.fhir.references import relative
 from gateway.fhir.rewriting import Target, Use, rewrite
 from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.search.query import Query, parse_query
-from gateway.index.erased_names import is_erased_record
 from gateway.repository.context import Context
 from gateway.repository.errors import ledger_only
 from gateway.repository.store import ResourceStore
 from ledger import queries
-from ledger.identity.links import person_of
 from ledger.ids import SUFFIX_BYTES, new_record_id, owner_of
 from ledger.records.scopes import is_record_erased
-from ledger.schema.care import ERASURE
 from ledger.state import decoded
 
 VERSION_CONFLICT: Final = "record.version_out_of_order"
 """The ledger's rejection code for a write that lost a race with another write."""
 _LOOKUPS_MAX: Final = 1_024
 """The maximum number of client-assigned ids that one search may look up."""
-Name = tuple[str, str]
-"""A resource type and a client-assigned id."""
 
 
 def is_client_id(fhir_id: str) -> bool:
@@ -57,8 +50,8 @@ def ledger_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
     unknown. If several records have had that id, prefers one that is not deleted. Blocking."""
     if not is_client_id(fhir_id):
         return fhir_id
-    records = store.record_index.with_suffix([_suffix(store, resource_type, fhir_id)])
-    return record_id(max(records, key=partial(_is_current, store))) if records else fhir_id
+    records = store.names.with_ids([(resource_type, fhir_id)]).get((resource_type, fhir_id))
+    return record_id(max(records, key=partial(is_current, store))) if records else fhir_id
 
 
 def readable_id(context: Context, resource_type: str, fhir_id: str) -> str:
@@ -71,78 +64,10 @@ def readable_id(context: Context, resource_type: str, fhir_id: str) -> str:
     return found if context.may_read(bytes.fromhex(found)) else fhir_id
 
 
-def records_of(store: ResourceStore, names: Iterable[Name]) -> dict[Name, list[bytes]]:
-    """Maps each (resource type, client-assigned id) in `names` to the records that have had it,
-    including deleted ones. Unused names are omitted. Blocking."""
-    named = {_suffix(store, *each): each for each in names}
-    found: dict[Name, list[bytes]] = {}
-    for record in store.record_index.with_suffix(list(named)) if named else ():
-        found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
-    return found
-
-
 def exists(store: ResourceStore, resource_type: str, own_id: str) -> bool:
     """Returns whether a non-deleted resource has the client-assigned id `own_id`. Blocking."""
     record = to_record(ledger_id(store, resource_type, own_id))
-    return record is not None and _is_current(store, record)
-
-
-def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
-    """Maps each (resource type, client-assigned id) that a bundle creates to its bundle entry."""
-    return {
-        (each.request.type, each.request.new_client_id): each
-        for each in entries
-        if each.request and each.request.new_client_id
-    }
-
-
-def check_unused(store: ResourceStore, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
-    """Checks that the client-assigned ids in `named` are available for new resources, and maps each
-    to the deleted records that once had it. Blocking.
-
-    Raises `FhirProblem` (410) if an id belonged to an erased record, and `Rejected` if a concurrent
-    request has taken one.
-    """
-    if not named:
-        return {}
-    state = decoded(store.chain.state)
-    # The index is read first, because an erasure moves a name from there to the erased ones.
-    aliases = {("Basic", PATIENT_ALIAS + it[1]): it for it in named if it[0] == "Patient"}
-    earlier, aliased = records_of(store, named), records_of(store, aliases)
-    names = {_suffix(store, *it): aliases.get(it, it) for it in (*named, *aliases)}
-    erased = {
-        names[suffix]: "patient.erased" if is_patient else "record.erased"
-        for suffix, is_patient in store.record_index.erased_among(list(names)).items()
-    }
-    for name, records in earlier.items():
-        if any(_is_current(store, each) for each in records):
-            raise Rejected(VERSION_CONFLICT, "record")
-        if any(is_erased_record(state, each) for each in records):
-            erased.setdefault(name, "record.erased")
-    for alias, records in aliased.items():
-        if any(is_erased_record(state, it) or _outlives_patient(store, it) for it in records):
-            erased.setdefault(aliases[alias], "record.erased")
-    text, fix = "the record with this id was erased", "do not send the resource again"
-    issues = [
-        Issue("deleted", code, text, (named[name].request_expression("url"),), fix)
-        for name, code in erased.items()
-    ]
-    if (error := problem_for(410, issues)) is not None:
-        raise error
-    return earlier
-
-
-def _outlives_patient(store: ResourceStore, alias: bytes) -> bool:
-    """Returns whether the record `alias` still exists although its Patient has been erased. An
-    import writes such a record to give an existing Patient an additional client-assigned id."""
-    state = decoded(store.chain.state)
-    owners = person_of(state, owner_of(alias)).merged(owner_of(alias))
-    patients = (record for each in owners for record, _ in store.persons.patients_of(each))
-    return (
-        _is_current(store, alias)
-        and any(ERASURE.page(state, each, 1) for each in owners)
-        and all(is_erased_record(state, each) for each in patients)
-    )
+    return record is not None and is_current(store, record)
 
 
 def new_record(
@@ -151,15 +76,13 @@ def new_record(
     """Returns a new record id that encodes the client-assigned id `own_id`. It is partly random,
     because a client may reuse `own_id` after a delete, but a record id can be used only once."""
     fresh = random(16 - SUFFIX_BYTES)
-    return new_record_id(owner, fresh + _suffix(store, resource_type, own_id), store.chain.owner)
+    return new_record_id(
+        owner, fresh + store.names.suffix((resource_type, own_id)), store.chain.owner
+    )
 
 
-def _suffix(store: ResourceStore, resource_type: str, own_id: str) -> bytes:
-    name = f"{resource_type}/{own_id}".encode()
-    return hmac.digest(store.vault.derive_for_ids(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
-
-
-def _is_current(store: ResourceStore, record: bytes) -> bool:
+def is_current(store: ResourceStore, record: bytes) -> bool:
+    """Returns whether `record` is neither deleted nor erased. Blocking."""
     state = decoded(store.chain.state)
     entry = queries.record(state, record)
     return entry is not None and not entry.retracted and not is_record_erased(state, record)
@@ -170,7 +93,9 @@ def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:
     that creates a resource has no ledger id yet, so its id becomes None. Blocking."""
     store, resolved, seen = context.store, [], set()
     requests = (each.request for each in entries if each.request)
-    used = records_of(store, ((it.type, it.id) for it in requests if it.id and is_client_id(it.id)))
+    used = store.names.with_ids(
+        (it.type, it.id) for it in requests if it.id and is_client_id(it.id)
+    )
     for entry in entries:
         request = entry.request
         if request is not None and request.method != "POST":
@@ -180,7 +105,7 @@ def resolve_urls(context: Context, entries: Sequence[Entry]) -> list[Entry]:
         if request is not None and request.id is not None and is_client_id(request.id):
             records = used.get((request.type, request.id), ())
             found = (
-                next((record_id(it) for it in records if _is_current(store, it)), None)
+                next((record_id(it) for it in records if is_current(store, it)), None)
                 if request.method == "PUT"
                 else readable_id(context, request.type, request.id)
             )
@@ -240,7 +165,7 @@ def _target_id(store: ResourceStore, resource_type: str, fhir_id: str) -> str:
     if found != fhir_id or resource_type != "Patient" or not is_client_id(fhir_id):
         return found
     alias = to_record(ledger_id(store, "Basic", PATIENT_ALIAS + fhir_id))
-    if alias is None or not _is_current(store, alias):
+    if alias is None or not is_current(store, alias):
         return fhir_id
     patients = store.persons.patients_of(owner_of(alias))
     return min((record_id(each) for each, _ in patients), default=owner_of(alias).hex())

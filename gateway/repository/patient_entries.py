@@ -32,8 +32,7 @@ from gateway.records.writing import NewPatient
 from gateway.repository.context import Context
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.identity.links import person_of
-from ledger.identity.persons import has_keys, survivor
+from ledger.identity.persons import survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.state import decoded
@@ -68,7 +67,6 @@ class PatientEntries:
         self._demo_wallets = context.caller.wants_demo_wallets
         self._random_for = random_for
         self._may_update = context.caller.may("u", "Patient")
-        self._is_service = context.caller.is_service
         self._is_repeatable = context.caller.idempotency_key is not None and any(
             each.request and (each.request.if_none_exist or each.request.query) for each in entries
         )
@@ -173,8 +171,6 @@ class PatientEntries:
             if queries.principal(self._state, patient) is None:  # A retry finds it registered.
                 self.new.append(new)
                 self._new.add(patient)
-        elif patient not in self._new:
-            self._check_numbers(entry, patient)
         for number in numbers:
             self._numbered.setdefault(number, {})[patient, person] = None
         self._pseudonyms[entry.index] = patient
@@ -214,24 +210,6 @@ class PatientEntries:
         if request.query is not None:
             self._check_holds_number(step.entry, record)
         self._check_bundle_agrees(step.entry, record)
-        self._check_numbers(step.entry, owner_of(record))
-
-    def _check_numbers(self, entry: Entry, patient: bytes) -> None:
-        """Raises `FhirProblem` (403) if a human caller adds a patient number to a patient who has
-        their own keys, or removes that patient's last number. Adding someone else's number would
-        let the patient decrypt that person's records."""
-        ids, known = person_of(self._state, patient).covering(patient), self._store.known_patients
-        if self._is_service or not any(has_keys(self._state, each) for each in ids):
-            return
-        merged = person_of(self._state, patient).merged(patient)
-        stored = (person for each in merged for _, person in self._store.persons.patients_of(each))
-        before = {number for person in stored for number in known.numbers(person)}
-        after = known.numbers(self._people[entry.index])
-        if after - before or (before and not after):
-            text = "staff cannot add a number to a patient who has keys, or remove the last one"
-            fix = "change the number in the hospital's admission system, or propose a merge"
-            where = f"{entry.resource_expression}.identifier"
-            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
 
     def check_found(self, step: Step) -> None:
         """Raises `FhirProblem` (409) if a conditional create of a Patient matched a different

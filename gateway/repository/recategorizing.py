@@ -13,9 +13,9 @@ from gateway.fhir.categories import parts_of
 from gateway.fhir.identity import record_id
 from gateway.fhir.planning import Step
 from gateway.fhir.search.extract import SECURITY_CONTEXT
+from gateway.index.outside_names import ClientId
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository import client_ids
 from gateway.repository.context import Context
 from gateway.repository.resources import still_cited
 from gateway.repository.store import ResourceStore
@@ -44,7 +44,7 @@ class StoredRecords:
 
     store: ResourceStore
     state: DecodedState
-    earlier: Mapping[client_ids.Name, list[bytes]] = field(default_factory=dict)
+    earlier: Mapping[ClientId, list[bytes]] = field(default_factory=dict)
     """Maps each new resource's (type, client-assigned id) to the deleted records that had it."""
 
     def category(self, record: bytes) -> bytes | None:

@@ -92,7 +92,7 @@ class Repository(Context):
 
         # 2. Lock. The previous holder of a lock may have failed to index its write.
         async with transaction.locked():
-            if is_fenced:
+            if is_fenced or transaction.may_be_erased:
                 await store.index_status.wait_until_resumed()
 
             # 3. Plan, checking versions, references and permissions on one snapshot.

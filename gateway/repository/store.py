@@ -12,6 +12,7 @@ from gateway.core.index_status import IndexStatus
 from gateway.core.seeds import UNFINISHED_MAX, Seeds
 from gateway.core.turns import Claims
 from gateway.fhir.categories import CategoryRules
+from gateway.index.outside_names import OutsideNames
 from gateway.index.record_index import RecordIndex
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
@@ -47,6 +48,7 @@ class ResourceStore:
     reader: AuditedReader
     writer: RecordWriter
     persons: Persons
+    names: OutsideNames
     known_patients: KnownPatients
     record_index: RecordIndex
     index_status: IndexStatus
@@ -59,5 +61,5 @@ class ResourceStore:
     )
     """The raw Binaries whose write is unfinished, by caller and record ID."""
     conditional: ConditionalLock = field(default_factory=ConditionalLock)
-    names: Claims = field(default_factory=Claims)
+    claims: Claims = field(default_factory=Claims)
     """The locks on the client-assigned ids that are being created."""

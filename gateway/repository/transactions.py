@@ -34,7 +34,7 @@ from gateway.fhir.search.extract import referenced_records
 from gateway.index.record_index import IndexItem
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository import client_ids, ledger_resources
+from gateway.repository import client_ids, ledger_resources, naming
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditional_lock import StepAside, changed_topics, searched_topics
 from gateway.repository.conditions import match_entries
@@ -106,7 +106,7 @@ class Transaction:
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries, self._random_for)
         self._conditions = lookups(self._entries)
-        self._names = client_ids.new_names(self._entries)
+        self._names = naming.new_ids(self._entries)
         self._is_repeatable = context.caller.idempotency_key is not None
         self._repeat = self._repeat_name()
         self._seed: bytes | None = None
@@ -131,10 +131,10 @@ class Transaction:
         async with AsyncExitStack() as held:
             hold = held.enter_async_context
             if self._repeat is not None:
-                await hold(store.names.claimed([self._repeat]))
+                await hold(store.claims.claimed([self._repeat]))
                 caller = self._context.requester.principal
                 self._seed = held.enter_context(store.seeds.attempt(caller, self._repeat))
-            await hold(store.names.claimed(self._names))
+            await hold(store.claims.claimed(naming.with_aliases(self._names)))
             await hold(store.known_patients.claimed(self._patients.people))
             if self._conditions:  # This lock comes last, so its holder waits for no other.
                 self._step_aside = await hold(store.conditional.held(self._searched))
@@ -178,6 +178,12 @@ class Transaction:
             }
             self._moves = Moves(context, sealed)
             await self._moves.prepare()
+
+    @property
+    def may_be_erased(self) -> bool:
+        """Whether the plan depends on the erased names, which a restored database may lack."""
+        is_named = any("identifier" in (each.resource or ()) for each in self._entries)
+        return is_named or self._context.caller.is_service
 
     @property
     def is_empty(self) -> bool:
@@ -250,7 +256,7 @@ class Transaction:
     def _decide(self, found: Mapping[Lookup, Sequence[str]]) -> None:
         """Plans the changes, given the ids that each condition has `found`."""
         # Names and patients come from the index. The snapshot follows, so that it has them all.
-        earlier = client_ids.check_unused(self._store, self._names)
+        earlier = naming.check_unused(self._store, self._entries)
         if found:
             for each in self._entries:
                 self._patients.check_references(each, found)
@@ -258,8 +264,10 @@ class Transaction:
             self._entries, found, self._assign, self._patients, self._context.caller.base
         )
         with self._store.chain.snapshot() as state:
+            naming.check_not_erased(self._context, state, planned.steps)
             self._check_external_references(state, planned)
             self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
+            naming.check_may_set(self._context, state, {it.record: it.step for it in self.changes})
         self._check_expected_patient(self.changes)
         self._check_deletions(self.changes)
         self._results = {each.entry.index: _unwritten_result(each) for each in planned.steps}

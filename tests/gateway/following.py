@@ -52,7 +52,12 @@ class Consumers:
         # The gateway's own eraser would wait for the record index, which is not running.
         hooks = [gateway.record_index.forget]
         self.eraser = Eraser(
-            gateway.chain, gateway.database, hooks, lambda: False, lambda: asyncio.sleep(0)
+            gateway.chain,
+            gateway.database,
+            gateway.names,
+            hooks,
+            lambda: False,
+            lambda: asyncio.sleep(0),
         )
 
     @asynccontextmanager

@@ -102,7 +102,7 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
     find = partial(context.repository.upload_record, destination.owner)
     record, _ = await context.in_thread(find)
     # No fencing token is needed: a retry has the same record ID, which the ledger accepts once.
-    async with context.store.names.claimed([record]):
+    async with context.store.claims.claimed([record]):
         record, is_stored = await context.in_thread(find)
         if is_stored:
             context.store.uploads.pop(context.caller.requester.principal, record)

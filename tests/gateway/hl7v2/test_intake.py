@@ -323,7 +323,7 @@ async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(war
     other = await ward.people("Patient")
     await ward.accept(admission)
     assert await ward.people("Patient") == other
-    await ward.accept(adt("A03", 2, pid(), "V1"))
+    await ward.accept(adt("A01", 2, pid(), "V2").replace(b"20230301", b"20231201"))
     (person,) = await ward.people("Patient", "Encounter") - other
     assert person != anna
 
@@ -354,7 +354,7 @@ async def test_repeated_message_does_not_bring_back_what_staff_deleted(
     await ward.accept(report)
     for kind in kinds.split():
         (found,) = (await ward.harness.a.get(f"/{kind}", who="service")).resources
-        assert (await ward.harness.a.delete(f"/{kind}/{found['id']}")).status == 204
+        assert (await ward.harness.a.delete(f"/{kind}/{found['id']}", who="service")).status == 204
     before = ward.versions()
     await ward.restart(lose_database=True)
     await ward.accept(report)
@@ -682,7 +682,7 @@ async def test_resend_restores_the_time_of_a_message_that_made_no_version(ward: 
 @pytest.mark.guarantee("H9")
 async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward) -> None:
     history, admission = ward.harness.a.gateway.message_history, adt("A01", 1, pid(), "V1")
-    first, second = (history.mark_for(history.hash_of(ADT.name, admission)) for _ in range(2))
+    first, second = (history.marks.of(history.hash_of(ADT.name, admission)) for _ in range(2))
     assert {first.mark[:16], first.mark[16:]}.isdisjoint((second.mark[:16], second.mark[16:]))
     await ward.harness.b.gateway.chain.commit_actions(first)
     await ward.accept(admission)

@@ -47,11 +47,13 @@ async def vote(harness: Harness, subject: Subject) -> None:
         await harness.submit(voter, ProposalVote(proposal, "for"))
 
 
-async def erase(harness: Harness, pseudonym: bytes, record: bytes | None = None) -> bytes:
-    """Erases one record, or all of a patient's data. Returns the erasure's id."""
+async def erase(
+    harness: Harness, pseudonym: bytes, record: bytes | None = None, category: bytes | None = None
+) -> bytes:
+    """Erases one record, a category, or all of a patient's data. Returns the erasure's id."""
     case = new_case_id(pseudonym, random_bytes(16), pseudonym)
     await harness.submit(
-        harness.wallet(pseudonym), ErasureRequest(case, None, (record,) if record else ())
+        harness.wallet(pseudonym), ErasureRequest(case, category, (record,) if record else ())
     )
     while patient_queries.erasure(harness.solo.store.state, case).status != "erased":
         await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))

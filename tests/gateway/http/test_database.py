@@ -301,9 +301,9 @@ async def test_erasure_leaves_no_rows_and_no_bytes_in_sqlite(
     for was, now in zip(before, await tables(), strict=True):
         assert not any(name.startswith("sqlite_stat") for name in now)
         kept = {name for name in now if len(now[name]) != len(was[name])}
-        assert kept <= {"cursor", "erased_names"}
+        assert kept <= {"cursor", "erased_name"}
     on_chain = {
         record[-SUFFIX_BYTES:] for record, _ in RECORD.scan(harness.solo.store.state, pseudonym)
     }
-    remembered = [{tuple(row) for row in each["erased_names"]} for each in await tables()]
-    assert remembered == [{(each, 1) for each in on_chain}, set()]
+    remembered = [{row[0] for row in each["erased_name"]} for each in await tables()]
+    assert [len(each - on_chain) for each in remembered] == [1, 0]  # The patient number.

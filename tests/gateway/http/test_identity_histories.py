@@ -238,7 +238,7 @@ class History:
                 if each["subject"]["reference"] == f"Patient/{record}":
                     assert (await self.harness.a.delete(f"/Observation/{each['id']}")).status == 204
                     self.observations[person.name].remove(each["id"])
-            assert (await self.harness.a.delete(f"/Patient/{record}")).status == 204
+            assert (await self.harness.a.delete(f"/Patient/{record}", who="service")).status == 204
             del self.records[record]
 
     async def run(self) -> None:

@@ -31,7 +31,7 @@ async def admitted(harness: Harness, number: str = "b", **more: Any) -> str:
     """Registers Liz at hospital B, without keys. Returns the ID of her Patient there."""
     resource = patient("Liz", number, id=f"p-{number}", **more)
     resource = {name: value for name, value in resource.items() if value is not None}
-    reply = await harness.b.put(f"/Patient/p-{number}", resource, **NO_KEYS)
+    reply = await harness.b.put(f"/Patient/p-{number}", resource, who="service", **NO_KEYS)
     assert reply.status == 201, reply.body
     return ledger_id(harness.b.gateway.resources, "Patient", f"p-{number}")
 

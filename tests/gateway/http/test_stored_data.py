@@ -19,7 +19,7 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service import event_index
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.index import erased_names, visibility
+from gateway.index import visibility
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import index as search_index
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
@@ -140,7 +140,7 @@ def paused(consumer: Any) -> Iterator[None]:
     resumed.set()
 
 
-@pytest.mark.parametrize("changed", [search_index, visibility, erased_names, event_index])
+@pytest.mark.parametrize("changed", [search_index, visibility, event_index])
 async def test_upgrade_and_rollback_rebuild_one_index_and_lose_nothing(
     site: Site, changed: ModuleType
 ) -> None:

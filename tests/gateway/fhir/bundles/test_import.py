@@ -324,7 +324,7 @@ async def test_reused_ids_and_numbers_never_lead_to_another_person(importer: Imp
     def about(name: str, subject: str, **more: Any) -> Any:
         return observation(subject, code={"text": name}, **more)
 
-    await importer.harness.a.put("/Patient/1", patient("Ida", id="1"))
+    await importer.harness.a.put("/Patient/1", patient("Ida", id="1"), who="service")
     for name in ("Liz", "Ann"):
         person = {"fullUrl": "urn:uuid:1", "resource": patient(name, id="p")}
         result = {"fullUrl": "urn:uuid:2", "resource": about(name, "urn:uuid:1", id="o")}

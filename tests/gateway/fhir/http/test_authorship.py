@@ -62,7 +62,7 @@ async def test_denied_clinician_changes_nothing_by_any_interaction(harness: Harn
         (403, "access.denied.consent.denies")
     ] * len(replies)
     await a.delete(f"/Observation?patient={liz.hex()}&identifier=x")
-    await a.delete(f"/Patient/{liz.hex()}")
+    await a.delete(f"/Patient/{liz.hex()}", who="service")
     await a.put("/Patient?identifier=urn:hospital-a|Liz-1", patient("Liz", active=False))
     assert RECORD.page(harness.solo.store.state, liz, 99) == before
     assert (await a.put(url, changed, who="service")).status == 200

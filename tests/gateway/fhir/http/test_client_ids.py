@@ -16,8 +16,10 @@ async def test_client_id_works_in_urls_references_and_searches(
     harness: Harness,
 ) -> None:
     liz = {"resourceType": "Patient", "id": "Liz.1"}
-    await harness.a.token("clinician")
-    both = await asyncio.gather(*(harness.a.put("/Patient/Liz.1", liz) for _ in range(2)))
+    await harness.a.token("service")
+    both = await asyncio.gather(
+        *(harness.a.put("/Patient/Liz.1", liz, who="service") for _ in range(2))
+    )
     assert sorted(each.status for each in both) == [200, 201]
     (fhir_id,) = {each.headers["Location"].split("/")[-3] for each in both}
     assert (await harness.a.put(f"/Patient?_id={fhir_id}", liz)).status == 200
@@ -44,7 +46,7 @@ async def test_client_id_works_in_urls_references_and_searches(
 
 
 async def test_client_id_cannot_hijack_other_records(harness: Harness) -> None:
-    made = await harness.a.put("/Patient/1", patient("Liz", id="1"))
+    made = await harness.a.put("/Patient/1", patient("Liz", id="1"), who="service")
     liz = made.headers["Location"].split("/")[-3][:32]
     assert (await harness.a.put("/Patient/1", patient("Ann", id="1"))).status == 409
     assert (await harness.a.put("/Patient/2", patient("Liz", id="2"))).reason == "patient.other_id"
@@ -78,7 +80,7 @@ def puts(*resources: Any) -> dict[str, Any]:
 
 
 async def records(harness: Harness, *resources: Any) -> list[bytes]:
-    reply = await harness.a.post("", puts(*resources))
+    reply = await harness.a.post("", puts(*resources), who="service")
     assert reply.status == 200, reply.body
     located = (each["response"]["location"] for each in reply.document["entry"])
     return [bytes.fromhex(each.split("/")[1]) for each in located]
@@ -90,7 +92,7 @@ async def test_id_of_an_erased_record_is_never_used_again(harness: Harness) -> N
     _, record, _ = await records(harness, liz, first, second)
 
     async def reasons(*resources: Any) -> list[tuple[int, str]]:
-        replies = [await harness.a.post("", puts(each)) for each in resources]
+        replies = [await harness.a.post("", puts(each), who="service") for each in resources]
         return [(each.status, each.reason) for each in replies]
 
     await erase(harness, record[:16], record)
@@ -101,9 +103,6 @@ async def test_id_of_an_erased_record_is_never_used_again(harness: Harness) -> N
     await erase(harness, record[:16])
     await harness.settled()
     assert await reasons(liz) == [(410, "patient.erased")]
-    with harness.a.gateway.vault.database.writing() as rows:
-        rows.run("DELETE FROM erased_names")
-    await harness.a.gateway.record_index.rebuild()
     again = await harness.a.post("", puts(patient("Liz", id="2"), observation("Patient/2", id="b")))
     assert (again.status, again.reason) == (410, "patient.erased")
 

@@ -155,7 +155,7 @@ async def test_medication_takes_the_category_of_its_prescription(harness: Harnes
 async def test_client_ids_work_in_every_criterion_and_stay_unresolved_in_links(
     harness: Harness,
 ) -> None:
-    made = await harness.a.put("/Patient/P", patient("Liz", id="P"))
+    made = await harness.a.put("/Patient/P", patient("Liz", id="P"), who="service")
     liz = made.headers["Location"].split("/")[-3][:32]
     await harness.a.put("/Encounter/E", about("Encounter", to("Patient/P"), id="E"))
     weight = observation("Patient/P", id="E", encounter=to("Encounter/E"), focus=[to("Patient/P")])

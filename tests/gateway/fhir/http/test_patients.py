@@ -134,11 +134,11 @@ async def test_patient_number_can_be_reassigned(harness: Harness) -> None:
     former = person("Ames", "7")["identifier"][1] | {"use": "old"}
     moved["identifier"].append(former)
     assert (await harness.a.put(path, moved, who="service")).status == 200
-    other = await post(harness, person("Brook", "7"))
+    other = await post(harness, person("Brook", "7"), who="service")
     assert pseudonym(other) != made["id"][:32]
     assert pseudonym(await post(harness, person("Ames", "8"))) == made["id"][:32]
-    await harness.a.delete(f"/Patient/{other.document['id']}")
-    assert pseudonym(await post(harness, person("Cole", "7"))) not in {
+    await harness.a.delete(f"/Patient/{other.document['id']}", who="service")
+    assert pseudonym(await post(harness, person("Cole", "7"), who="service")) not in {
         made["id"][:32],
         pseudonym(other),
     }

@@ -1,0 +1,302 @@
+"""The registry of outside names: what the hospital's own systems call patients and records.
+
+There are three kinds (docs/adr/0072). A client-assigned id and a patient number are unique in the
+organization. An identifier, such as an order number or an HL7 v2 key, names a record within one
+person. Of an erased name, only a keyed hash and the day remain, in the database and on the chain.
+"""
+
+import hmac
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum
+from functools import partial
+from struct import Struct
+from typing import Final, NamedTuple, TypeVar
+
+from chain.types import DAY_MS
+from gateway.core.chain import Chain
+from gateway.core.follower import BlockConsumer, FollowedBlock
+from gateway.core.marks import Marks
+from gateway.database import Primary
+from gateway.fhir.demographics import Demographics, issued_by
+from gateway.fhir.identity import PATIENT_ALIAS
+from gateway.fhir.names import KEY_SYSTEM, PARENT
+from gateway.fhir.search.entry import Entry, Token
+from gateway.index.record_index import BATCH_RECORDS_MAX, RecordIndex
+from gateway.keys.vault import Vault
+from gateway.records.erasure import approved_erasures
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.access.decision import is_restricted
+from ledger.actions import Action
+from ledger.identity.links import person_of
+from ledger.ids import SUFFIX_BYTES, owner_of
+from ledger.records.scopes import is_record_erased, scope_of
+from ledger.schema.care import ERASED_RECORD, ErasureApprove, ErasureEntry
+from ledger.schema.consortium import GatewayMark
+from ledger.schema.record import RECORD
+from ledger.state import DecodedState
+
+T = TypeVar("T")
+SCHEMA: Final = Primary(
+    "names",
+    (
+        """CREATE TABLE erased_name (name {bytes} PRIMARY KEY, day bigint NOT NULL,
+            extent bigint NOT NULL, is_on_chain bigint NOT NULL) {clustered}""",
+        "CREATE INDEX erased_name_unpublished ON erased_name (name) WHERE is_on_chain = 0",
+    ),
+)
+RESULTS: Final = frozenset({"Observation", "DiagnosticReport"})
+"""The types whose identifier may be used again for a later collection, as monitors do."""
+_ROW: Final = Struct(f">{SUFFIX_BYTES}sIH")
+ClientId = tuple[str, str]
+"""A resource type and a client-assigned id."""
+
+
+class Identifier(NamedTuple):
+    """A name within one person. With `collected_ms`, it names only the result from that time."""
+
+    type: str
+    system: str
+    value: str
+    collected_ms: int | None = None
+
+
+class Extent(IntEnum):
+    """What a name was erased with. `RECORD` also stands for the restricted category, because its
+    records were singled out too."""
+
+    RECORD = 0
+    CATEGORY = 1
+    PATIENT = 2
+
+
+class ErasedName(NamedTuple):
+    """What remains of an erased name. `day` is that of the request, in UTC days since 1970."""
+
+    day: int
+    extent: int
+
+    @property
+    def code(self) -> str:
+        return "patient.erased" if self.extent == Extent.PATIENT else "record.erased"
+
+
+def identifiers(resource_type: str, tokens: Iterable[Token]) -> list[Identifier]:
+    """Returns the names among a resource's indexed identifiers. One without a system is not unique,
+    and an addendum shares the key of its parent with other addenda."""
+    return [
+        Identifier(resource_type, system, value)
+        for system, value in tokens
+        if system and value and not (system.startswith(KEY_SYSTEM) and system.endswith(PARENT))
+    ]
+
+
+def collected_ms(entry: Entry) -> int | None:
+    """Returns the collection time of a result, or None if `entry` is no result or has no time."""
+    times = entry.dates.get("date", ()) if entry.type in RESULTS else ()
+    return min((low for low, _ in times), default=None)
+
+
+def patient_ids(name: ClientId) -> tuple[ClientId, ...]:
+    """If `name` is a Patient's id or an alias, returns both forms of it, and otherwise nothing."""
+    kind, own_id = name
+    if kind == "Basic" and own_id.startswith(PATIENT_ALIAS):
+        return ("Patient", own_id.removeprefix(PATIENT_ALIAS)), name
+    return (name, ("Basic", PATIENT_ALIAS + own_id)) if kind == "Patient" else ()
+
+
+def is_erased_record(state: DecodedState, record: bytes) -> bool:
+    """Returns whether `record` was erased, alone or with its category or patient. The original that
+    is deleted when a record moves to another pseudonym does not count as erased."""
+    if tombstone := ERASED_RECORD.get(state, record):
+        return patient_queries.erasure(state, tombstone.erasure) is not None
+    return is_record_erased(state, record) or scope_of(state, owner_of(record)).erased
+
+
+class OutsideNames(BlockConsumer):
+    """Finds the records that have a name, and remembers erased names. As a block consumer, it
+    recovers those from the chain. `systems` are the identifier systems of patient numbers.
+
+    No method checks permissions. The synchronous ones are blocking.
+    """
+
+    name = "names"
+    kinds: frozenset[type[Action]] = frozenset({GatewayMark, ErasureApprove})
+    batch_actions = 1_024
+
+    def __init__(
+        self, chain: Chain, vault: Vault, index: RecordIndex, systems: Collection[str]
+    ) -> None:
+        self._chain, self._index, self._systems = chain, index, systems
+        self._database = vault.database
+        self._database.declare(SCHEMA)
+        self._key = vault.derive_for_ids(b"own ids")
+        self._marks = Marks(chain, vault.derive_for_ids(b"erased names"))
+
+    # Names in use.
+
+    def suffix(self, name: ClientId) -> bytes:
+        """Returns the keyed hash with which the ID of the record that has `name` ends."""
+        return self._suffixes(name)[-1]
+
+    def _suffixes(self, name: ClientId) -> list[bytes]:
+        # A returning patient keeps their id, but an equal suffix would link their pseudonyms.
+        found = [self._hash("id", *name)]
+        while patient_ids(name) and self._erased({found[-1]: name}):
+            found.append(self._hash("id", *name, len(found)))
+        return found
+
+    def with_ids(self, names: Iterable[ClientId]) -> dict[ClientId, list[bytes]]:
+        """Maps each of `names` that is in use to its records, including deleted ones."""
+        named = {self.suffix(each): each for each in names}
+        found: dict[ClientId, list[bytes]] = {}
+        for record in self._index.with_suffix(list(named)) if named else ():
+            found.setdefault(named[record[-SUFFIX_BYTES:]], []).append(record)
+        return found
+
+    def with_identifier(self, name: Identifier, owners: Iterable[bytes]) -> list[bytes]:
+        """Returns this organization's records about `owners` that have the identifier, however they
+        were written and whenever collected. An empty ID in `owners` stands for all patients."""
+        find = partial(self._index.own_with_identifier, name.type, name.system, name.value)
+        return [record for owner in owners for record in find(owner)]
+
+    def numbers(self, people: Iterable[Demographics]) -> frozenset[str]:
+        """Returns the current and former patient numbers of `people`."""
+        return issued_by((it for one in people for it in one.numbers + one.former), self._systems)
+
+    def holders(self, number: str) -> list[bytes]:
+        """Returns the Patient records that have or had the patient number."""
+        persons = self._index.persons
+        current = [record for record, _ in persons.patients_with_number(number)]
+        return current + [each.record for each in persons.patients_who_had(number)]
+
+    # Erased names.
+
+    def erased_ids(self, names: Iterable[ClientId]) -> dict[ClientId, ErasedName]:
+        """Returns the latest erasure of each of `names` that has one."""
+        return self._erased({suffix: it for it in names for suffix in self._suffixes(it)})
+
+    def erased_numbers(self, numbers: Iterable[str]) -> dict[str, ErasedName]:
+        """Returns the latest erasure of each of the patient `numbers` that has one."""
+        return self._erased({self._hash("number", each): each for each in numbers})
+
+    def erased_identifiers(
+        self, names: Iterable[Identifier], person: Collection[bytes | str]
+    ) -> dict[Identifier, ErasedName]:
+        """Returns the latest erasure of each of `names` that has one. `person` has the pseudonyms
+        and numbers of their patient."""
+        return self._erased({self._hash("in", one, *it): it for it in names for one in person})
+
+    def _erased(self, named: Mapping[bytes, T]) -> dict[T, ErasedName]:
+        found = []
+        for part in _batches(list(named)):
+            select = "SELECT day, extent, name FROM erased_name WHERE name IN ({})"
+            with self._database.reading() as rows:
+                found += rows.all(select.format(", ".join("?" * len(part))), part)
+        return {named[name]: ErasedName(day, extent) for day, extent, name in sorted(found)}
+
+    def _hash(self, *parts: bytes | str | int | None) -> bytes:
+        return hmac.digest(self._key, ascii(parts).encode(), "sha256")[:SUFFIX_BYTES]
+
+    def remember(self, erasure: bytes) -> None:
+        """Stores the names that `erasure` covers. Call it before the index forgets the records, and
+        `publish` afterward. Idempotent."""
+        with self._chain.snapshot() as state:
+            entry, owner = patient_queries.erasure(state, erasure), owner_of(erasure)
+            if entry is None or entry.status not in {"erasing", "erased"}:
+                return
+            # The day is compared with senders' clocks, and block time can be far ahead of those.
+            day = min(entry.requested_ms, self._chain.clock.wall_ms()) // DAY_MS
+            erased = {
+                each: _extent(state, entry, each)
+                for each in self._own_records(state, owner)
+                if is_erased_record(state, each)
+            }
+            is_patient = queries.organization_of_owner(state, owner) is None
+            hidden = (
+                dict(self._names_in_content(state, owner, erased)) if erased and is_patient else {}
+            )
+        self._store([(it[-SUFFIX_BYTES:], day, erased[it]) for it in erased], is_on_chain=True)
+        self._store([(it, day, hidden[it]) for it in hidden], is_on_chain=False)
+
+    def _own_records(self, state: DecodedState, owner: bytes) -> list[bytes]:
+        found = RECORD.scan(state, owner)
+        return [record for record, entry in found if entry.organization == self._chain.member]
+
+    def _names_in_content(
+        self, state: DecodedState, owner: bytes, erased: Mapping[bytes, Extent]
+    ) -> Iterator[tuple[bytes, Extent]]:
+        """Yields the hashes of the names that are lost with the `erased` records of `owner`."""
+        ids = person_of(state, owner).merged(owner)
+        patients = dict(it for each in ids for it in self._index.persons.patients_of(each))
+        numbers = self.numbers(patients.values())
+        lost = {
+            each
+            for each in numbers
+            if all(is_erased_record(state, it) for it in self.holders(each))
+        }
+        yield from ((self._hash("number", each), Extent.PATIENT) for each in lost)
+        person: list[bytes | str] = [
+            *numbers,
+            *(it for it in ids if not scope_of(state, it).erased),
+        ]
+        # The person's other records may be erased later, when these numbers are no longer known.
+        records = [it for each in ids for it in self._own_records(state, each)] if lost else erased
+        for part in _batches(list(records)):
+            for record, entry in self._index.entries(part).items():
+                extent = erased.get(record, Extent.PATIENT)
+                if entry.type == "Patient":
+                    continue
+                if entry.type == "Basic" and lost and lost == numbers:
+                    yield record[-SUFFIX_BYTES:], extent  # An alias must not outlive its Patient.
+                names = identifiers(entry.type, entry.tokens.get("identifier", ()))
+                names += [each._replace(collected_ms=collected_ms(entry)) for each in names]
+                for one in person if record in erased else lost:
+                    yield from ((self._hash("in", one, *each), extent) for each in names)
+
+    def _store(self, names: Sequence[tuple[bytes, int, int]], *, is_on_chain: bool) -> None:
+        """Stores (hash, day, extent) for each of `names`, unless a later erasure is known."""
+        if names:
+            with self._database.writing() as rows:
+                rows.many(
+                    "INSERT INTO erased_name (name, day, extent, is_on_chain) VALUES (?, ?, ?, ?)"
+                    " ON CONFLICT (name) DO UPDATE SET day = excluded.day,"
+                    " extent = excluded.extent, is_on_chain = excluded.is_on_chain"
+                    " WHERE (excluded.day, excluded.is_on_chain)"
+                    " > (erased_name.day, erased_name.is_on_chain)",
+                    [(*each, int(is_on_chain)) for each in names],
+                )
+
+    async def publish(self) -> None:
+        """Commits the erased names that the chain lacks. Raises the errors of `Chain.send`."""
+
+        def unpublished() -> list[tuple[bytes, int, int]]:
+            select = "SELECT name, day, extent FROM erased_name WHERE is_on_chain = 0 LIMIT ?"
+            with self._database.reading() as rows:
+                found = rows.all(select, (min(self._chain.parameters().actions_max, 512),))
+            return [(name, day, extent) for name, day, extent in found]
+
+        while names := await self._chain.in_thread(unpublished):
+            await self._chain.commit_actions(*(self._marks.of(_ROW.pack(*it)) for it in names))
+            await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
+
+    def wants(self, block: FollowedBlock) -> bool:
+        return bool(approved_erasures(block) or self._marks.values_in(block))
+
+    async def consume(self, block: FollowedBlock) -> None:
+        """Recovers erased names from the marks and the erased records' IDs in `block`."""
+        names = [_ROW.unpack(each) for each in self._marks.values_in(block)]
+        await self._chain.in_thread(partial(self._store, names, is_on_chain=True))
+        for erasure in approved_erasures(block):
+            await self._chain.in_thread(partial(self.remember, erasure))
+
+
+def _extent(state: DecodedState, erasure: ErasureEntry, record: bytes) -> Extent:
+    if erasure.category is None and not erasure.records:
+        return Extent.PATIENT
+    return Extent.RECORD if erasure.records or is_restricted(state, record) else Extent.CATEGORY
+
+
+def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+    for start in range(0, len(items), BATCH_RECORDS_MAX):
+        yield items[start : start + BATCH_RECORDS_MAX]

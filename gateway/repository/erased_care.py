@@ -1,0 +1,155 @@
+"""Tells erased care, which no write may bring back, from new care, which is always stored."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import tzinfo
+from typing import Final, TypeVar
+
+from chain.types import DAY_MS
+from client.bundle import objects_at
+from gateway.fhir.demographics import demographics_of
+from gateway.fhir.names import EVENT_TIME, Resource
+from gateway.fhir.search.extract import Extractor, identifier_token
+from gateway.fhir.search.ranges import parse_date
+from gateway.index.outside_names import (
+    ErasedName,
+    Extent,
+    Identifier,
+    collected_ms,
+    identifiers,
+    is_erased_record,
+)
+from gateway.repository.store import ResourceStore
+from ledger.identity.links import person_of
+from ledger.schema.care import ERASURE
+from ledger.state import decoded
+from node.backend import Busy
+
+K = TypeVar("K")
+_TIMES: Final = (
+    "authored",
+    "authoredOn",
+    "created",
+    "date",
+    "dateAsserted",
+    "effectiveDateTime",
+    "effectiveInstant",
+    "issued",
+    "occurrenceDateTime",
+    "performedDateTime",
+    "recorded",
+    "recordedDate",
+    "started",
+    "whenHandedOver",
+)
+"""The elements that say when care was given or recorded. An onset can be much earlier."""
+_PERIODS: Final = ("period", "effectivePeriod", "performedPeriod")
+_STANDING: Final = frozenset({"AllergyIntolerance", "Coverage", "Device", "RelatedPerson"})
+"""The types that each visit states again under the same name."""
+
+
+def identifiers_of(resource: Resource) -> list[Identifier]:
+    """Returns the names that `resource` has within its person."""
+    kind = str(resource["resourceType"])
+    tokens = (
+        identifier_token(kind, str(each.get("system", "")), str(each.get("value", "")))
+        for _, each in objects_at(resource, ("identifier", "masterIdentifier"))
+    )
+    return identifiers(kind, filter(None, tokens))
+
+
+class ErasedCare:
+    """What was erased of one person, whose pseudonym is `patient` unless they are unknown. `sent`
+    are the Patients that a write has for them, and `erased_ids` the erasures of those Patients'
+    client-assigned ids.
+
+    All calls are blocking, and raise `Busy` for a name whose erasure the gateway has not finished.
+    """
+
+    def __init__(
+        self,
+        store: ResourceStore,
+        patient: bytes | None,
+        sent: Iterable[Resource],
+        erased_ids: Iterable[ErasedName] = (),
+    ) -> None:
+        self._names, self._zone = store.names, store.time_zone
+        self._state = state = decoded(store.chain.state)
+        ids = () if patient is None else person_of(state, patient).merged(patient)
+        self._with_erasures = [each for each in ids if ERASURE.page(state, each, 1)]
+        stored = dict(it for each in ids for it in store.persons.patients_of(each))
+        people = [person for each in sent if (person := demographics_of(each, 0))]
+        if people:
+            self._check_forgotten(stored)
+        numbers = store.names.numbers([*stored.values(), *people])
+        self._person: list[bytes | str] = [*ids, *numbers]
+        erasures = [*store.names.erased_numbers(numbers).values(), *erased_ids]
+        self.erasure = max(erasures, default=None)
+        """The latest erasure of a name of the person, as opposed to one of their records."""
+
+    def among(self, new: Mapping[K, Resource], *, by_date: bool = True) -> dict[K, ErasedName]:
+        """Returns those of the `new` resources, which one write creates, that are erased care. They
+        have an erased name or, with `by_date`, date from before the person's erasure."""
+        named = {key: identifiers_of(each) for key, each in new.items()}
+        erased = self.names([name for each in named.values() for name in each])
+        found = {
+            key: erased[name]
+            for key, names in named.items()
+            for name in names
+            if name in erased and not self._is_later_result(new[key], name, erased[name])
+        }
+        visits = {key: it for key, it in new.items() if it["resourceType"] == "Encounter"}
+        for key, erasure in list(found.items()):
+            is_standing = new[key]["resourceType"] in _STANDING and erasure.extent != Extent.RECORD
+            others = (it for visit, it in visits.items() if visit not in found)
+            if is_standing and any(self._is_past(it, erasure) is not True for it in others):
+                del found[key]
+        if by_date and self.erasure is not None:
+            have_ended = bool(visits) and all(map(self.is_past, visits.values()))
+            for key, each in new.items():
+                if self.is_past(each) or (have_ended and not self.is_dated_later(each)):
+                    found[key] = self.erasure
+        return found
+
+    def names(self, names: Sequence[Identifier]) -> dict[Identifier, ErasedName]:
+        """Returns the erasure of each of `names` that has one."""
+        # The index is read first, because an erasure moves a name from there to the erased ones.
+        for each in names:
+            self._check_forgotten(self._names.with_identifier(each, self._with_erasures))
+        return self._names.erased_identifiers(names, self._person)
+
+    def is_past(self, resource: Resource) -> bool:
+        """Returns whether `resource` is dated before the day of the person's erasure."""
+        return self.erasure is not None and self._is_past(resource, self.erasure) is True
+
+    def is_dated_later(self, resource: Resource) -> bool:
+        """Returns whether `resource` is dated on or after the day of the person's erasure."""
+        return self.erasure is not None and self._is_past(resource, self.erasure) is False
+
+    def _is_past(self, resource: Resource, erasure: ErasedName) -> bool | None:
+        """Returns whether `resource` precedes the day of `erasure`, or None if it does not say."""
+        extensions = (it for _, it in objects_at(resource, ("extension",)))
+        events = [it.get("valueInstant") for it in extensions if it.get("url") == EVENT_TIME]
+        # A recent message proves nothing, because routine updates repeat old facts.
+        if any(_precede(events, erasure, self._zone)):
+            return True
+        periods = [it for _, it in objects_at(resource, _PERIODS)]
+        if not all(_precede([it.get("start") for it in periods], erasure, self._zone)):
+            return False
+        times = [*map(resource.get, _TIMES), *(it.get("end") for it in periods)]
+        return min(_precede(times, erasure, self._zone), default=None)
+
+    def _is_later_result(self, resource: Resource, name: Identifier, erasure: ErasedName) -> bool:
+        at_ms = collected_ms(Extractor(self._zone).entry(resource))
+        if at_ms is None or at_ms < erasure.day * DAY_MS:
+            return False
+        return not self.names([name._replace(collected_ms=at_ms)])
+
+    def _check_forgotten(self, indexed: Iterable[bytes]) -> None:
+        if any(is_erased_record(self._state, each) for each in indexed):
+            raise Busy("gateway.behind", "the gateway is still erasing these records")
+
+
+def _precede(times: Iterable[object], erasure: ErasedName, zone: tzinfo) -> list[bool]:
+    """Returns for each FHIR date among `times` whether it ends before the day of `erasure`."""
+    ranges = (parse_date(each, zone) for each in times if isinstance(each, str))
+    return [each.high <= erasure.day * DAY_MS for each in ranges if each is not None]

@@ -1,0 +1,221 @@
+"""The rules for outside names, which every write passes (docs/adr/0072).
+
+Only services set a name that routes data to a patient, a name in use cannot be shadowed, and an
+erased name brings nothing back. All functions are blocking, and raise `FhirProblem`.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from chain.errors import Rejected
+from gateway.fhir.bundles import Entry
+from gateway.fhir.demographics import demographics_of
+from gateway.fhir.identity import IMPORT_ID_DIGITS, to_record
+from gateway.fhir.names import KEY_SYSTEM
+from gateway.fhir.outcome import Issue, problem, problem_for
+from gateway.fhir.planning import Step
+from gateway.index.outside_names import (
+    ClientId,
+    ErasedName,
+    Identifier,
+    identifiers,
+    is_erased_record,
+    patient_ids,
+)
+from gateway.repository.client_ids import VERSION_CONFLICT, is_current
+from gateway.repository.context import Context
+from gateway.repository.erased_care import ErasedCare, identifiers_of
+from gateway.repository.store import ResourceStore
+from ledger import queries
+from ledger.identity.links import person_of
+from ledger.identity.persons import has_keys
+from ledger.ids import owner_of
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+
+_IMPORTED: Final = re.compile(f"[0-9a-f]{{{IMPORT_ID_DIGITS}}}")
+
+
+def new_ids(entries: Iterable[Entry]) -> dict[ClientId, Entry]:
+    """Maps each client-assigned id that a bundle creates to its bundle entry."""
+    return {
+        (each.request.type, each.request.new_client_id): each
+        for each in entries
+        if each.request and each.request.new_client_id
+    }
+
+
+def with_aliases(names: Iterable[ClientId]) -> set[ClientId]:
+    """Returns `names` and the names that they could shadow."""
+    return {each for name in names for each in patient_ids(name) or (name,)}
+
+
+def check_unused(store: ResourceStore, entries: Sequence[Entry]) -> dict[ClientId, list[bytes]]:
+    """Checks that the ids that `entries` create are available, and maps each to the deleted records
+    that once had it. Raises `Rejected` if a concurrent request has taken one."""
+    if not (named := new_ids(entries)):
+        return {}
+    state = decoded(store.chain.state)
+    # The index is read first, because an erasure moves a name from there to the erased ones.
+    earlier = store.names.with_ids(named)
+    found = store.names.erased_ids(each for each in named if not patient_ids(each))
+    erased = {name: each.code for name, each in found.items()}
+    for name, records in earlier.items():
+        if any(is_erased_record(state, each) for each in records):
+            if patient_ids(name):
+                raise Busy("gateway.behind", "the gateway is still erasing this patient")
+            erased.setdefault(name, "record.erased")
+        elif any(is_current(store, each) for each in records):
+            raise Rejected(VERSION_CONFLICT, "record")
+    for name in filter(patient_ids, named):
+        if erasures := _erasures_of_patient_id(store, name):
+            # Without new care, planning could fail for a reason that hides the erasure.
+            care = ErasedCare(store, None, (), erasures)
+            if not any(care.is_dated_later(each.resource or {}) for each in entries):
+                erased[name] = "patient.erased"
+    _reject_erased((named[name], code) for name, code in erased.items())
+    return earlier
+
+
+def _erasures_of_patient_id(store: ResourceStore, name: ClientId) -> list[ErasedName]:
+    """Returns the erasures of a Patient's id or alias, unless a returning patient has it again."""
+    erased = store.names.erased_ids(patient_ids(name))
+    return list(erased.values()) if erased and not store.names.with_ids(patient_ids(name)) else []
+
+
+def check_not_erased(context: Context, state: DecodedState, steps: Sequence[Step]) -> None:
+    """Rejects `steps` that bring back erased care, or an erased patient without new care."""
+    by_patient = defaultdict(list)
+    for step in steps:
+        is_relevant = step.action == "create" or step.type == "Patient"
+        if is_relevant and step.entry.resource and (record := to_record(step.id or "")):
+            by_patient[owner_of(record)].append(step)
+    _reject_erased(
+        each
+        for patient, own in by_patient.items()
+        if queries.organization_of_owner(state, patient) is None
+        for each in _erased_entries(context, state, patient, own)
+    )
+
+
+def _erased_entries(
+    context: Context, state: DecodedState, patient: bytes, steps: Sequence[Step]
+) -> list[tuple[Entry, str]]:
+    """Returns those of a patient's entries that must not be stored, each with an error code."""
+    store, is_service = context.store, context.caller.is_service
+    entries = {each.entry.index: each.entry for each in steps}
+    ids = {it: entry for it, entry in new_ids(entries.values()).items() if patient_ids(it)}
+    naming = {it.entry.index for it in steps if it.type == "Patient"} | {
+        it.index for it in ids.values()
+    }
+    new = {index: each.resource or {} for index, each in entries.items() if index not in naming}
+    if not (is_service or naming or any(map(identifiers_of, new.values()))):
+        return []
+    erased_ids = [each for name in ids for each in _erasures_of_patient_id(store, name)]
+    care = ErasedCare(store, patient, [entries[it].resource or {} for it in naming], erased_ids)
+    is_unknown = queries.principal(state, patient) is None
+    # Staff may write down the history that a returning patient tells them.
+    erased = care.among(new, by_date=is_service or is_unknown)
+    # A plain create is a deliberate registration. Any other form keeps a copy up to date.
+    requests = (entries[index].request for index in naming)
+    is_copy = is_service and any(
+        it and (it.method != "POST" or it.if_none_exist) for it in requests
+    )
+    has_new_care = any(care.is_dated_later(new[it]) for it in new if it not in erased)
+    if care.erasure and is_copy and (is_unknown or erased_ids) and not has_new_care:
+        return [(entries[index], "patient.erased") for index in sorted(naming)]
+    return [(entries[index], each.code) for index, each in erased.items()]
+
+
+def _reject_erased(erased: Iterable[tuple[Entry, str]]) -> None:
+    text = "the resource was erased, or dates from before its patient's erasure"
+    fix = "send only new care; to register a returning patient, use POST or include the new care"
+    issues = (
+        Issue("deleted", code, text, (it.request_expression("url"),), fix) for it, code in erased
+    )
+    if (error := problem_for(410, issues)) is not None:
+        raise error
+
+
+def check_may_set(context: Context, state: DecodedState, changes: Mapping[bytes, Step]) -> None:
+    """Rejects the `changes`, which are keyed by record, if they set a name that the caller may not
+    set, or shadow a Patient's id with an alias or the reverse."""
+    store = context.store
+    for record, step in () if context.caller.is_service else changes.items():
+        if _changes_service_name(store, state, record, step):
+            text = (
+                "only a service may set or remove an id or key by which feeds and imports file data"
+            )
+            fix = "create the resource with POST, and leave HL7 v2 keys and aliases as they are"
+            raise problem(
+                403, "record.name_protected", text, step.entry.request_expression("url"), fix=fix
+            )
+        if step.type == "Patient" and not _may_number(context, state, record, step):
+            text = "staff may only give an unused number to a patient whom they register"
+            fix = "make the change in the hospital's admission system, or propose a merge"
+            where = f"{step.entry.resource_expression}.identifier"
+            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
+    named = new_ids(it.entry for it in changes.values() if it.action == "create")
+    rivals = {it: named[name] for name in named for it in patient_ids(name) if it != name}
+    used = store.names.with_ids(rivals)
+    for name, entry in rivals.items():
+        if name in named or any(is_current(store, each) for each in used.get(name, ())):
+            text, fix = "this id already leads to a patient", "choose a different id"
+            where = entry.request_expression("url")
+            raise problem(409, "patient.other_id", text, where, code="conflict", fix=fix)
+
+
+def _changes_service_name(
+    store: ResourceStore, state: DecodedState, record: bytes, step: Step
+) -> bool:
+    """Returns whether `step` sets or changes a Patient's id, an alias, an import's id or a key."""
+    keys = _hl7_keys(identifiers_of(step.resource)) if step.resource else set()
+    if step.action == "create":
+        ids = new_ids([step.entry])
+        return bool(keys) or any(patient_ids(it) or _IMPORTED.fullmatch(it[1]) for it in ids)
+    stored = store.record_index.entries([record]).get(record)
+    if stored is None:
+        return bool(keys)
+    if stored.type == "Basic":  # Its id is hashed, so any that a service created may be an alias.
+        creator = queries.principal(state, _creator(state, record))
+        return bool(keys) or creator is None or creator.kind == "service"
+    before = _hl7_keys(identifiers(stored.type, stored.tokens.get("identifier", ())))
+    return step.action == "update" and keys != before
+
+
+def _creator(state: DecodedState, record: bytes) -> bytes:
+    (first,) = queries.record_versions(state, record, 1)
+    return first.actor
+
+
+def _hl7_keys(names: Iterable[Identifier]) -> set[Identifier]:
+    return {each for each in names if each.system.startswith(KEY_SYSTEM)}
+
+
+def _may_number(context: Context, state: DecodedState, record: bytes, step: Step) -> bool:
+    """Returns whether a staff member may make the change that `step` makes to patient numbers.
+
+    They may register a patient under unused numbers, and amend their own registration until the
+    patient has keys. Anything more could send one person's data to another.
+    """
+    store, patient = context.store, owner_of(record)
+    linked = person_of(state, patient)
+    ids = linked.merged(patient)
+    stored = dict(it for each in ids for it in store.persons.patients_of(each))
+    changed = {each: person for each, person in stored.items() if each != record}
+    if step.resource and (person := demographics_of(step.resource, store.chain.next_block_ms())):
+        changed[record] = person
+    before, after = store.names.numbers(stored.values()), store.names.numbers(changed.values())
+    if any(store.names.holders(each) for each in after - before):
+        return False
+    current = [
+        {it for one in each.values() for it in store.known_patients.numbers(one)}
+        for each in (stored, changed)
+    ]
+    if step.action != "delete" and before == after and current[0] == current[1]:
+        return True
+    creators = {_creator(state, each) for each in stored}
+    has_card = any(queries.principal(state, it) and has_keys(state, it) for it in linked.ids)
+    return creators <= {context.requester.principal} and not has_card
