@@ -475,6 +475,9 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "principal.not_blocked": Explanation(
             "This principal is not blocked.", "Check the id with medlock principal list."
         ),
+        "principal.not_service": Explanation(
+            "Only a service is enrolled with purposes of use.", "Omit the purposes."
+        ),
         "principal.own_block": Explanation(
             "Administrators cannot block themselves, so that an organization always keeps one.",
             "Ask another administrator. If there is none, enroll one first.",

@@ -52,9 +52,6 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
         case PrincipalEnroll():
             _check_keys(action, field)
             check_ordered(action.purposes, f"{field}.purposes")
-            if action.purposes and action.kind != "service":
-                cause = "only a service is enrolled with purposes"
-                raise InvalidMessage("principal.kind", f"{field}.purposes", cause)
         case KeyRotate() | PatientActivate() | RecoveryOpen():
             _check_keys(action, field)
         case ProxyAppoint():

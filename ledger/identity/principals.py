@@ -25,6 +25,8 @@ from ledger.state import Overlay
 
 def enroll(request: Request, action: PrincipalEnroll) -> None:
     """Adds a principal to the administrator's organization."""
+    if action.purposes and action.kind != "service":
+        raise Rejected("principal.not_service", "purposes")
     entry = PrincipalEntry(
         request.principal.organization,
         action.kind,

@@ -158,7 +158,7 @@ class OwnedHarness(EdgeCaseHarness):
         keys = (replace(entry.signing_keys[-1], public_key=key(TWIN).public),)
         cloned = replace(entry, kind="proxy" if is_patient else entry.kind, signing_keys=keys)
         # The gateways on a member's card share their ids, so that one can replace another.
-        cloned = replace(cloned, gateway=entry.gateway and not has_gateway_id)
+        cloned = replace(cloned, gateway=entry.gateway and not has_gateway_id, purposes=("TREAT",))
         entries[PRINCIPAL.key(twin)] = PRINCIPAL.encode(cloned)
         if is_patient:
             permissions = tuple(sorted(get_args(Permission)))

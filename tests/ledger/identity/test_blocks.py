@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from chain.errors import InvalidMessage
 from ledger.schema.identity import KeyRotate, LeaseDelegate, PrincipalBlock, PrincipalEnroll
 from ledger.schema.record import RecordRetract
 from tests.ledger.consent_harness import access, consent_of, decision, grant, request
@@ -71,6 +70,13 @@ def test_research_service_only_reads_for_research(harness: Harness) -> None:
     assert harness.submit("study", replace(read, purpose="HRESCH")).ok
 
 
-def test_only_services_have_purposes(harness: Harness) -> None:
-    with pytest.raises(InvalidMessage, match=r"principal\.kind"):
-        harness.prepared("admin-a", replace(STUDY, kind="clinician"))
+def test_rejects_what_does_not_apply_to_a_principal(harness: Harness) -> None:
+    assert harness.submit("admin-a", block("doctor-a")).ok
+    for action, code in (
+        (replace(STUDY, kind="clinician"), "principal.not_service"),
+        (block("gateway-a"), "principal.is_gateway"),
+        (block("nobody"), "principal.unknown"),
+        (PrincipalBlock(person("auditor-a"), blocked=False), "principal.not_blocked"),
+        (PrincipalBlock(person("doctor-a"), blocked=False), "principal.needs_new_key"),
+    ):
+        assert harness.submit("admin-a", action).code == code
