@@ -14,7 +14,7 @@ from gateway.records import writing
 from ledger.schema.custodians import Coverage
 from node.operator.founding import NEW_NETWORK
 from storage.attachments import PENDING_BYTES_MAX_DEFAULT
-from tests.gateway.harness import FourNodes, Hospitals
+from tests.gateway.harness import FourNodes
 from tests.gateway.hl7v2.feeds import adt, open_ward, pid
 from tests.gateway.http.harness import Harness, observation, patient, served, transaction
 from tests.node.api import solo
@@ -49,7 +49,7 @@ def admissions(count: int) -> Any:
 
 @pytest.mark.long
 @pytest.mark.threads
-async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_path: Path) -> None:
+async def test_no_function_is_called_quadratically(tmp_path: Path) -> None:
     calls: list[str] = []
 
     def note(frame: FrameType, event: str, _: object) -> None:
@@ -59,7 +59,7 @@ async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_pat
     counts = {}
     threading.setprofile(note)
     try:
-        async with served(hospitals, tmp_path) as harness:
+        async with served(FourNodes(NEW_NETWORK), tmp_path) as harness:
             # The compared bundles take the same path, because neither fits inline.
             for count in (2, 40, 160):
                 calls.clear()
