@@ -4,8 +4,9 @@ import asyncio
 import json
 from typing import Any
 
+from client.wallets.wallet import card, new_wallet
 from ledger.schema.fields import Purpose
-from tests.gateway.http.harness import Hospital, Reply
+from tests.gateway.http.harness import Harness, Hospital, Reply
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -49,3 +50,11 @@ async def exported(site: Hospital, path: str = "/Patient/$export", **request: An
     listed = await manifest(site, path, **request)
     assert not listed["error"], await download(site, listed["error"], **request)
     return await download(site, listed["output"], **request)
+
+
+async def enroll_at_b(harness: Harness, name: str) -> None:
+    wallet = new_wallet("service", "hospital-b", harness.hospitals.random)
+    harness.b.staff = {**harness.b.staff, name: wallet}
+    builder = harness.builder(harness.b.staff["administrator"])
+    builder.enroll(card(wallet), ["HRESCH"])
+    await harness.finish(builder)

@@ -40,14 +40,14 @@ from tests.gateway.http.apps import App, bearer, list_app
 from tests.gateway.http.exports import manifest
 from tests.gateway.http.harness import Harness, Reply, observation, served
 from tests.gateway.http.helpers import save_wallets
-from tests.gateway.http.test_oidc import Browser
-from tests.node.api.auth.test_registered_keys import EC_KEY, RSA_KEY, ec_jwk, rsa_jwk
+from tests.gateway.http.staff_browser import Browser
 from tests.support.identity_provider import (
     CLIENT_ID,
     CLIENT_SECRET,
     IdentityProvider,
     identity_provider,
 )
+from tests.support.jwks import EC_KEY, RSA_KEY, ec_jwk, rsa_jwk
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S
 

@@ -8,11 +8,9 @@ from typing import Any
 
 import jwt
 import pytest
-from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
-from client.wallets.wallet import new_wallet
 from gateway.signin.oidc.lapses import LapsedLeases
 from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
@@ -20,7 +18,8 @@ from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import Harness, Hospital, Reply, served
+from tests.gateway.http.harness import Harness, served
+from tests.gateway.http.staff_browser import Browser
 from tests.support.identity_provider import (
     CLIENT_ID,
     CLIENT_SECRET,
@@ -28,7 +27,6 @@ from tests.support.identity_provider import (
     identity_provider,
     new_key,
 )
-from tests.support.randomness import random_bytes
 
 NAME = "Dr Ada Blüm"
 DISCOVERY = "/.well-known/openid-configuration"
@@ -59,42 +57,6 @@ async def harness(
         delegation = LeaseDelegate(harness.a.staff["service"].principal, ("auditor", "clinician"))
         await harness.submit(harness.a.staff["administrator"], delegation)
         yield harness
-
-
-class Browser:
-    """Performs the web app's sign-in steps at hospital A."""
-
-    def __init__(self, harness: Harness, provider: IdentityProvider) -> None:
-        self._harness, self._provider = harness, provider
-        self.wallet = new_wallet("clinician", "hospital-a", random_bytes)
-        self.session = ""
-
-    async def post(self, step: str, **body: str) -> Reply:
-        url = f"{self._harness.a.runner.url}/auth/oidc/{step}"
-        return await self._harness.a.ask("POST", url, who=None, json=body or None)
-
-    async def come_back(self, user: str = "ada") -> dict[str, str]:
-        begun = (await self.post("begin")).document
-        own = {"ticket": begun["ticket"], "signing_key": self.wallet.signing_key.public.hex()}
-        return own | self._provider.authorize(begun["url"], user)
-
-    async def finish(self, back: dict[str, str] | None = None) -> str:
-        document = (await self.post("finish", **(back or await self.come_back()))).document
-        self.session = document.get("session", "")
-        return str(document.get("code", "ok"))
-
-    async def renew(self, kind: str = "clinician") -> str:
-        document = (await self.post("renew", session=self.session, kind=kind)).document
-        if "principal" in document:
-            self.wallet = replace(self.wallet, principal=bytes.fromhex(document["principal"]))
-        return str(document.get("code", "ok"))
-
-    async def sign_in(self) -> None:
-        assert (await self.finish(), await self.renew()) == ("ok", "ok")
-
-    async def get(self, hospital: Hospital, path: str = "/v1/members") -> int:
-        hospital.staff = {**hospital.staff, "browser": self.wallet}
-        return (await hospital.get(hospital.runner.url + path, who="browser")).status
 
 
 @pytest.fixture

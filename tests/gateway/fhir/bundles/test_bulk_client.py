@@ -14,8 +14,8 @@ from gateway.fhir.references import references
 from ledger.schema.record import RECORD
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
-from tests.gateway.fhir.bundles.test_export import enroll_at_b
 from tests.gateway.http.decision_table import Person
+from tests.gateway.http.exports import enroll_at_b
 from tests.gateway.http.harness import Harness, observation, patient, synthea, transaction
 from tests.gateway.http.helpers import save_wallets
 from tests.support.waiting import TIMEOUT_S

@@ -12,7 +12,6 @@ import pytest
 
 from client.builder import Provision
 from client.fhir_json import parse
-from client.wallets.wallet import card, new_wallet
 from gateway.fhir import names
 from gateway.fhir.identity import access_id, consent_id, provenance_id
 from gateway.fhir.references import references
@@ -31,7 +30,7 @@ from ledger.schema.consortium import OrganizationSuspend
 from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
 from tests.gateway.harness import DAY_MS
-from tests.gateway.http.exports import allow, download, exported, finished, manifest
+from tests.gateway.http.exports import allow, download, enroll_at_b, exported, finished, manifest
 from tests.gateway.http.harness import Harness, Hospital, hide, observation, patient
 from tests.gateway.http.helpers import vote
 from tests.gateway.http.patients import repaired
@@ -252,14 +251,6 @@ async def test_a_denial_under_a_merged_id_holds_until_it_is_revoked(harness: Har
     since = f"{CONSENTING}?_since={(await manifest(b, CONSENTING))['transactionTime']}"
     await harness.revoke(harness.wallet(old), denial)
     assert notes(await exported(b, since)) == ["Ann at A", "Ann at B"]
-
-
-async def enroll_at_b(harness: Harness, name: str) -> None:
-    wallet = new_wallet("service", "hospital-b", harness.hospitals.random)
-    harness.b.staff = {**harness.b.staff, name: wallet}
-    builder = harness.builder(harness.b.staff["administrator"])
-    builder.enroll(card(wallet), ["HRESCH"])
-    await harness.finish(builder)
 
 
 @pytest.mark.guarantee("G5")

@@ -24,28 +24,12 @@ from node.api.auth.registered_keys import RegisteredKeys, read_key_set
 from node.api.server.limits import KEY_SET_BYTES_MAX, KEY_SETS_MAX, REGISTERED_KEYS_MAX
 from node.operator.errors import OperatorError
 from tests.node.api.conftest import Node, Reply
+from tests.support.jwks import EC_KEY, RSA_KEY, ec_jwk, rsa_jwk
 from tests.support.randomness import random_bytes
 
-EC_KEY = ec.derive_private_key(7**90, ec.SECP384R1())
 OTHER_EC_KEY = ec.derive_private_key(7**91, ec.SECP384R1())
 P256_KEY = ec.derive_private_key(7**60, ec.SECP256R1())
-RSA_KEY = rsa.generate_private_key(65_537, 2_048)
 SMALL_RSA_KEY = rsa.generate_private_key(65_537, 1_024)
-
-
-def ec_jwk(kid: str = "ec", key: ec.EllipticCurvePrivateKey = EC_KEY, **changed: Any) -> Any:
-    numbers = key.public_key().public_numbers()
-    x, y = (to_base64url(value.to_bytes(48)) for value in (numbers.x, numbers.y))
-    return {"kty": "EC", "crv": "P-384", "x": x, "y": y, "kid": kid} | changed
-
-
-def rsa_jwk(kid: str = "rsa", key: rsa.RSAPrivateKey = RSA_KEY, **changed: Any) -> Any:
-    numbers = key.public_key().public_numbers()
-    n, e = (
-        to_base64url(value.to_bytes((value.bit_length() + 7) // 8))
-        for value in (numbers.n, numbers.e)
-    )
-    return {"kty": "RSA", "n": n, "e": e, "kid": kid} | changed
 
 
 class Registry:
