@@ -261,10 +261,16 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "erasure.exists": Explanation(
             "An erasure with this id already exists.", "Generate a new random id."
         ),
+        "erasure.link_unsettled": Explanation(
+            "This part of the erasure depends on a merge or join that is not final yet.",
+            "Wait until the link is confirmed, its waiting period has ended, and no one proposes "
+            "to undo it.",
+        ),
         "erasure.not_approver": Explanation(
             (
                 "Only an administrator or auditor of the patient's hospital or of a regulator "
-                "can approve an erasure, and not the one who requested it."
+                "can approve an erasure, and not the one who requested it. If staff made the "
+                "request for a patient, it needs an auditor who signs with a wallet."
             ),
             "Send the transaction as a principal with that role.",
         ),
@@ -277,10 +283,20 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "An organization can erase only its own records, and must name each of them.",
             "Name the records, and sign as an administrator or privacy officer of their owner.",
         ),
+        "erasure.not_party": Explanation(
+            "Only the requester or the patient can withdraw an erasure. Only an administrator or "
+            "auditor of the patient's hospital or of a regulator can decline it with a note.",
+            "Send the transaction as one of them.",
+        ),
         "erasure.not_pending": Explanation(
-            "The erasure has already been completed or refused.",
+            "The erasure has ended, or has begun and can no longer be withdrawn or declined.",
             "Check the erasure's status. If it was refused, request it again after the retention "
             "period.",
+        ),
+        "erasure.not_requester": Explanation(
+            "Only a clinician or administrator of the patient's hospital can request an erasure "
+            "for a patient without keys.",
+            "Have one of them request it, and a privacy officer approve it.",
         ),
         "erasure.not_storing": Explanation(
             "Only a member that runs a node can attest an erasure.",
@@ -289,9 +305,13 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "erasure.on_hold": Explanation(
             "A legal hold protects this data from erasure.", "Wait until the legal hold is lifted."
         ),
+        "erasure.patient_has_keys": Explanation(
+            "Staff cannot request an erasure for a person who has keys under any of their ids.",
+            "Ask the patient or their proxy to request it. If the keys are lost, recover them.",
+        ),
         "erasure.retention_unmet": Explanation(
             "Some of the records are still within their retention period (retention_ms).",
-            "Request the erasure again after the retention period.",
+            "Approve the erasure after the retention period, or decline it.",
         ),
         "erasure.too_many_categories": Explanation(
             (
@@ -301,6 +321,11 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Request the erasure of all of the patient's data instead.",
         ),
         "erasure.unknown": Explanation("No erasure has this id.", "Check the id."),
+        "erasure.void": Explanation(
+            "The requester no longer decides about this data: a link or an appointment has ended,"
+            " the requester was blocked, or the patient has gained or lost keys.",
+            "Decline the request. Whoever decides about the data now can make a new one.",
+        ),
         "goal.exists": Explanation(
             "A report with this id already exists for this plan.", "Generate a new random id."
         ),
@@ -313,8 +338,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "hold.not_permitted": Explanation(
             (
                 "Only an administrator or auditor of the patient's hospital or of a regulator "
-                "can place a legal hold. Only the organization that placed it or a regulator can "
-                "lift it."
+                "can place a legal hold, except that any author can hold its own records. Only the "
+                "organization that placed a hold or a regulator can lift it."
             ),
             "Send the transaction as a principal with that role.",
         ),

@@ -165,12 +165,11 @@ def _check_owner(records: Sequence[bytes], patient: bytes, field: str) -> None:
 
 def _check_erasure(action: ErasureRequest, field: str) -> None:
     check_ordered(action.records, f"{field}.records")
-    is_foreign = any(owner_of(each) != owner_of(action.erasure) for each in action.records)
-    if is_foreign or (action.records and action.category is not None):
+    if action.records and action.category is not None:
         raise InvalidMessage(
             "erasure.unclear_scope",
             f"{field}.records",
-            "specify either a category or some of this patient's records, but not both",
+            "specify either a category or records, but not both",
         )
 
 

@@ -14,7 +14,8 @@ from cli.output import print_document, print_list
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
 from client.categories import category_label
-from ledger.schema.care import HoldLift
+from ledger.ids import owner_of
+from ledger.schema.care import HoldEntry, HoldLift
 
 legal_hold = click.Group("legal-hold")
 
@@ -27,7 +28,8 @@ legal_hold = click.Group("legal-hold")
 async def place(session: Session, patient: bytes, category: str | None, note: str | None) -> None:
     """Place a legal hold on a patient's records.
 
-    Requires an administrator or auditor of the patient's hospital or of a regulator.
+    Requires an administrator or auditor of the patient's hospital or of a regulator. Those of any
+    other author can place a hold that covers only that organization's records.
     """
     builder = session.api.builder()
     scope = None if category is None else await session.category(patient, category)
@@ -58,12 +60,17 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     holds = [
         entry_document(
             each,
-            what="all records of the patient"
-            if each.entry.category is None
-            else category_label(each.entry.category, owner, session.wallet),
-            note=await decrypt_note(session, owner, each.entry.note),
+            what=_scope(session, owner_of(each.id), each.entry),
+            note=await decrypt_note(session, owner_of(each.id), each.entry.note),
         )
         async for each in session.api.items(endpoints.HOLDS, owner)
     ]
     columns = {"scope": "what", "placed": "placed_ms", "lifted": "lifted_ms", "note": "note"}
     print_list("holds", holds, "no legal holds", hold="id", organization="organization", **columns)
+
+
+def _scope(session: Session, patient: bytes, hold: HoldEntry) -> str:
+    what = "all records of the patient"
+    if hold.category is not None:
+        what = category_label(hold.category, patient, session.wallet)
+    return what if hold.author is None else f"{what}, if written by {hold.author}"

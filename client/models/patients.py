@@ -13,7 +13,7 @@ from chain.types import (
 from client.models.paging import Page
 from ledger.access.decision import Considered, Exemption, Why
 from ledger.access.task_queries import AccessCount
-from ledger.schema.care import AttestationEntry, ErasureEntry
+from ledger.schema.care import AttestationEntry, ErasureEntry, Obstacle
 from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
 from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, ConsentId, Epoch
 from ledger.schema.identity_change import IdentityChangeEntry
@@ -138,19 +138,26 @@ class MemberAttestation(Record, frozen=True):
 
 
 class ListedErasure(Record, frozen=True, rename={"entry": "erasure"}):
-    """An erasure request, with each data-storing member's confirmation of the deletion."""
+    """A part of an erasure request, with each data-storing member's confirmation of the deletion.
+
+    `organization` approves the part, unless `obstacle` prevents that. `complete` is true once
+    everything that the whole request asked for is erased, under all of the person's IDs.
+    """
 
     id: CaseId
     entry: ErasureEntry
     attestations: tuple[MemberAttestation, ...]
+    organization: MemberId
+    obstacle: Obstacle | None
+    complete: bool
 
 
 class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
-    """An unfinished erasure. `held` is true while a legal hold prevents its approval."""
+    """An unfinished part of an erasure request, and what prevents its approval, if anything."""
 
     id: CaseId
     entry: ErasureEntry
-    held: bool
+    obstacle: Obstacle | None
 
 
 class ExplainedDecision(Record, frozen=True):

@@ -453,7 +453,7 @@ class PatientRepairs:
         ]
 
     def _check_not_held(self, patient: bytes) -> None:
-        if is_held(decoded(self._chain.state), patient, None):
+        if is_held(decoded(self._chain.state), patient, None, self._chain.member):
             raise Rejected("erasure.on_hold", "records")
 
     def _records(self, patient: bytes, authors: Collection[str] = ()) -> list[_Record]:

@@ -133,7 +133,8 @@ class Moves:
                 draft.amend(to, each.record, each.entry.version + 1, each.content)
         for to, each in self.moving:
             is_hidden = to.category == restricted_category(to.owner)
-            if is_hidden and not is_held(state, to.owner, each.name.category):
+            author = self._context.store.chain.member
+            if is_hidden and not is_held(state, to.owner, each.name.category, author):
                 content = still_cited(self._context.store, each, each.content)
                 draft.builder.reseal(each.record, each.entry, content, draft.key(to))
 

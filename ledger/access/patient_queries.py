@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ledger.access.decision import Actor, Decision, Target, decide, target_of
 from ledger.access.local_log import EMPTY
+from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, TIME_BYTES, access_id, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
 from ledger.schema.care import (
@@ -21,6 +22,7 @@ from ledger.schema.care import (
     EMERGENCY,
     EMERGENCY_SURGE,
     ERASURE,
+    ERASURE_PART,
     TOMBSTONE,
     AttestationEntry,
     CarePlanEntry,
@@ -254,6 +256,32 @@ def care_plan_versions(
 
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
     return ERASURE.get(decoded(state), erasure)
+
+
+def erasure_parts(
+    state: StateReader, patient: bytes, limit: int, after: bytes = b""
+) -> list[tuple[bytes, ErasureEntry]]:
+    """Returns up to `limit` (id, entry) pairs, after the id `after`, for the erasure parts that
+    concern the id `patient` or were requested under it."""
+    parts = {part for part, _ in ERASURE.page(state, patient, limit, after)}
+    parts |= {each.case for _, each in ERASURE_PART.scan(state, patient) if each.case > after}
+    return [(part, entry) for part in sorted(parts)[:limit] if (entry := erasure(state, part))]
+
+
+def is_erasure_complete(state: StateReader, request: bytes, patient: bytes) -> bool:
+    """Returns True if all that `request` asked for is erased. If it asked for everything, that
+    includes each id that is linked to `patient` now, even one that the request did not reach."""
+
+    def is_whole(entry: ErasureEntry) -> bool:
+        return entry.category is None and not entry.records
+
+    parts = [erasure(state, each.case) for _, each in ERASURE_PART.scan(state, request)]
+    if not any(each and is_whole(each) for each in parts):
+        return all(each and each.status == "erased" for each in parts)
+    return all(
+        any(is_whole(entry) and entry.status == "erased" for _, entry in ERASURE.scan(state, each))
+        for each in person_of(decoded(state), patient).ids
+    )
 
 
 def attestations(

@@ -27,6 +27,7 @@ class Authority(Value, frozen=True):
     - `others_ms`: when it extends to authors other than `home`, the patient's hospital (owner id)
     - `settled_ms`: when the waiting periods of all links between the two ids have ended
     - `join`: the identity change of the join that the right crosses, if any
+    - `linked_ms`: when the latest link between the two ids was made
     """
 
     governor: bytes
@@ -36,6 +37,7 @@ class Authority(Value, frozen=True):
     settled_ms: int = 0
     home: bytes | None = None
     join: bytes | None = None
+    linked_ms: int = 0
 
     def start_ms(self, author: bytes | None = None) -> int:
         """Returns when the right starts for the records of `author`, or of any author if None."""
@@ -127,6 +129,7 @@ class Person(Value, frozen=True):
                 settled_ms,
                 organization_owner(entry.organization),
                 last.change if last.kind == "joined" else None,
+                max(each.linked_ms for each in path),
             )
 
     def _paths(

@@ -1,4 +1,4 @@
-"""Rules for requesting, approving and attesting erasures (invariant 6 of docs/ledger.md).
+"""Rules for approving and attesting erasures (invariant 6 of docs/ledger.md).
 
 The chain keeps hashes forever, so members delete the attachments instead. An erasure blocks access
 to the data and writes a tombstone for each attachment. Each member then confirms the deletion.
@@ -9,181 +9,177 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.access.cases import list_case
-from ledger.access.decision import keys_cover, target_of
-from ledger.authority import acting_for, is_data_controller, organization_of
-from ledger.identity.proxies import check_registered, require_patient
-from ledger.ids import organization_owner, owner_of
+from ledger.access.decision import target_of
+from ledger.authority import PRIVACY_OFFICER_KINDS, is_data_controller, organization_of
+from ledger.ids import owner_of
+from ledger.records.erasure_requests import (
+    NOT_BEGUN,
+    add_part,
+    home_of,
+    is_partly_held,
+    is_record_held,
+    load_part,
+    obstacle_of,
+    part_id,
+    store_part,
+)
 from ledger.records.erasure_scope import START, Found, walk_scope
-from ledger.records.legal_holds import is_held
+from ledger.records.legal_holds import holds_on, last_lifted_ms
 from ledger.records.scopes import check_open, close, is_record_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import (
     ATTESTATION,
     ERASED_RECORD,
-    ERASURE,
-    ERASURE_OPEN,
+    PART_RECORDS_MAX,
     TOMBSTONE,
     AttestationEntry,
-    CaseEntry,
     ErasureApprove,
     ErasureAttest,
     ErasureEntry,
-    ErasureRequest,
     ErasureStatus,
     TombstoneEntry,
     Walk,
 )
-from ledger.schema.fields import Categories
 from ledger.schema.identity import OWNER
-from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
-from ledger.state import EntryReader
+from ledger.schema.record import RECORD, RecordEntry
+from ledger.schema.table import time_bytes
 
 STEP_HASHES_MAX: Final = 64
 """An `erasure.approve` stops at the entry with which it has erased this many attachments."""
 STEP_ENTRIES_MAX: Final = 256
 """The maximum number of state entries that one `erasure.approve` action examines. Later actions do
 the rest."""
-VERSIONS_CHECKED_MAX: Final = 64
-"""The maximum number of versions that the ledger reads to find which categories erasing a record
-affects. If a record has more, any legal hold blocks its erasure, and a proxy needs rights to all
-categories."""
-
-
-def request_erasure(request: Request, action: ErasureRequest) -> None:
-    """Records an erasure request, unless a legal hold covers the data."""
-    patient = owner_of(action.erasure)
-    targets = [target_of(request.state, each) for each in action.records]
-    if None in targets:
-        raise Rejected("record.unknown", "records")
-    named: Categories = () if action.category is None else (action.category,)
-    named += tuple(each.category for each in targets if each)
-    home = _home_of(request.state, patient)
-    if _is_organization(request.state, patient):
-        # An organization's categories also contain its EPCIS documents, which are evidence.
-        is_own = request.organization and request.organization == acting_for(request.state, home)
-        if not is_own or not action.records:
-            raise Rejected("erasure.not_own_records", "records")
-    else:
-        _check_patient_may_erase(request, action, named)
-    if any(is_record_erased(request.state, each) for each in action.records):
-        raise Rejected("scope.erased", "records")
-    if ERASURE.get(request.state, action.erasure) is not None:
-        raise Rejected("erasure.exists", "erasure")
-    entry = ErasureEntry(
-        action.category,
-        action.records,
-        request.sender,
-        request.block.timestamp_ms,
-        "requested",
-        None,
-        START,
-        0,
-        None,
-    )
-    if is_on_hold(request.state, action.erasure, entry):
-        raise Rejected("erasure.on_hold", "erasure")
-    ERASURE.put(request.state, action.erasure, entry=entry)
-    request.state.write(
-        _open_key(home, action.erasure, entry), ERASURE_OPEN, CaseEntry(action.erasure)
-    )
-    list_case(request, "erasure", action.erasure, home)
-
-
-def _check_patient_may_erase(request: Request, action: ErasureRequest, named: Categories) -> None:
-    patient = owner_of(action.erasure)
-    for affected in [_categories_of(request.state, each) for each in action.records] or [named]:
-        require_patient(request, patient, "erasure", affected, "erasure")
-    # A category can contain any author's records, so provisional keys erase only single records.
-    targets = [target_of(request.state, each) for each in action.records]
-    is_covered = targets and all(each and keys_cover(request.state, each) for each in targets)
-    if check_registered(request.state, patient, "erasure").provisional and not is_covered:
-        raise Rejected("identity.provisional", "erasure")
-    check_open(request.state, patient, named, "category")
-
-
-def _is_organization(state: EntryReader, owner: bytes) -> bool:
-    return OWNER.get(state, owner) is not None
-
-
-def _home_of(state: EntryReader, owner: bytes) -> str:
-    """Returns the member that approves the erasures of `owner`: a patient's hospital, or the
-    organization itself."""
-    return (OWNER.get(state, owner) or check_registered(state, owner, "erasure")).organization
-
-
-def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
-    return ERASURE_OPEN.key(organization_owner(home), entry.requested_ms, erasure)
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
-    """Approves an erasure or, if it is already approved, erases its next batch of records."""
-    entry = ERASURE.get(request.state, action.erasure)
-    if entry is None:
-        raise Rejected("erasure.unknown", "erasure")
-    home = _home_of(request.state, owner_of(action.erasure))
-    is_alone = entry.status == "requested" and request.sender == entry.requested_by
-    if is_alone or not is_data_controller(request, home):
+    """Approves a part of an erasure or, if it is already approved, takes its next step."""
+    part, entry = action.erasure, load_part(request.state, action.erasure)
+    if not is_data_controller(request, home_of(request.state, part)):
         raise Rejected("erasure.not_approver", "erasure")
+    if entry.status in NOT_BEGUN:
+        _check_approval(request, part, entry)
     if entry.status == "requested":
-        entry = _begin(request, action.erasure, entry)
-    if entry.status == "examining":
-        entry = _examine(request, action.erasure, entry)
-    elif entry.status == "erasing":
-        entry = _write_tombstones(request, action.erasure, entry)
+        is_held = is_partly_held(request.state, owner_of(part), entry)
+        entry = _start_dividing(request, entry) if is_held else _begin(request, part, entry)
+    match entry.status:
+        case "dividing":
+            entry = _divide(request, part, entry)
+        case "examining":
+            entry = _examine(request, part, entry)
+        case "erasing":
+            entry = _write_tombstones(request, part, entry)
+        case _:
+            raise Rejected("erasure.not_pending", "erasure")
+    store_part(request, part, entry)
+
+
+def _check_approval(request: Request, part: bytes, entry: ErasureEntry) -> None:
+    sender = request.principal
+    # As for an identity change, the second person must not depend on a key from the gateway.
+    is_officer = sender.kind in PRIVACY_OFFICER_KINDS and not sender.leased
+    needs_officer = entry.by_staff and OWNER.get(request.state, owner_of(part)) is None
+    if request.sender == entry.requested_by or (needs_officer and not is_officer):
+        raise Rejected("erasure.not_approver", "erasure")
+    match obstacle_of(request.state, part, entry, request.block.timestamp_ms):
+        case "void":
+            raise Rejected("erasure.void", "erasure")
+        case "link":
+            raise Rejected("erasure.link_unsettled", "erasure")
+        case "hold":
+            raise Rejected("erasure.on_hold", "erasure")
+        case None:
+            pass
+
+
+def _start_dividing(request: Request, entry: ErasureEntry) -> ErasureEntry:
+    return replace(entry, status="dividing", walk=START, divided_ms=request.block.timestamp_ms)
+
+
+def _divide(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
+    """Moves the next batch of records that need not be kept to a new part, and returns the updated
+    `entry`. The keys and the patient id stay, because the other records need them."""
+    state, patient = request.state, owner_of(part)
+    holds, free, cost = holds_on(state, patient), [], 0
+    for found in walk_scope(state, part, entry, entry.walk):
+        cost += 1
+        if (record := _record_in_scope(request, entry, found)) is not None:
+            assert isinstance(found.entry, RecordEntry)
+            cost += found.entry.version
+            if not _is_later_care(entry, found) and not is_record_held(state, holds, record):
+                free.append(record)
+        if cost >= STEP_ENTRIES_MAX or len(free) == PART_RECORDS_MAX:
+            result = _advance(request, entry, "dividing", found.walk)
+            break
     else:
-        raise Rejected("erasure.not_pending", "erasure")
-    ERASURE.put(request.state, action.erasure, entry=entry)
-    if entry.ended_ms is not None:
-        request.state.write(_open_key(home, action.erasure, entry), ERASURE_OPEN, None)
+        # Records that were skipped for a hold that has ended since need another pass.
+        is_open = entry.divided_ms <= last_lifted_ms(state, patient)
+        is_open = is_open or is_partly_held(state, patient, entry)
+        result = _advance(request, entry, "requested" if is_open else "divided", START)
+    if free:
+        new = replace(entry, category=None, records=tuple(free), walk=START, divided_ms=0)
+        new_id = part_id(patient, part + free[0] + time_bytes(entry.divided_ms))
+        add_part(request, new_id, replace(new, status="requested", approved_by=None))
+    return result
 
 
-def is_on_hold(state: EntryReader, erasure: bytes, entry: ErasureEntry) -> bool:
-    """Returns True if a legal hold prevents approving this erasure. False once it is approved."""
-    patient = owner_of(erasure)
-    if entry.status != "requested" or not is_held(state, patient, entry.category):
-        return False
-    affected = (each for it in entry.records for each in _categories_of(state, it) or (None,))
-    return not entry.records or any(is_held(state, patient, each) for each in affected)
+def _record_in_scope(request: Request, entry: ErasureEntry, found: Found) -> bytes | None:
+    """Returns a record's id if `found` is its current version and `entry` has yet to erase it."""
+    if not found.walk.after.startswith(RECORD.prefix):
+        return None
+    record = found.walk.after.removeprefix(RECORD.prefix)
+    target = target_of(request.state, record)
+    is_covered = target is not None and entry.category in {None, target.category}
+    return record if is_covered and not is_record_erased(request.state, record) else None
 
 
-def _categories_of(state: EntryReader, record: bytes) -> Categories:
-    """Returns the categories that erasing `record` affects. An empty result means all of them."""
-    current = RECORD.get(state, record)
-    assert current is not None, "the record of an erasure is missing from the state"
-    if current.version > VERSIONS_CHECKED_MAX:
-        return ()
-    # The erasure covers every version, and an amendment can move a record to another category.
-    earlier = (RECORD_VERSION.get(state, record, each) for each in range(1, current.version))
-    return tuple(it.content.category for it in (current, *earlier) if it and it.content)
+def _is_later_care(entry: ErasureEntry, found: Found) -> bool:
+    """Returns True if `found` is a version that was written after a request for a wide scope."""
+    is_later = (
+        isinstance(found.entry, RecordEntry) and entry.requested_ms < found.entry.timestamp_ms
+    )
+    return is_later and bool(found.hashes) and not entry.records
+
+
+def _was_delayed(request: Request, part: bytes, entry: ErasureEntry) -> bool:
+    """Returns True if a request for a wide scope may have waited for a legal hold."""
+    return not entry.records and entry.requested_ms < last_lifted_ms(request.state, owner_of(part))
 
 
 def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Starts an erasure by blocking reads and writes of the data that it covers."""
-    if is_on_hold(request.state, erasure, entry):
-        raise Rejected("erasure.on_hold", "erasure")
     if not entry.records:
+        # Otherwise, this erasure could reopen a patient whom another one has erased.
+        check_open(request.state, owner_of(erasure), (), "erasure")
         close(request, owner_of(erasure), entry.category, erased=True)
     for record in entry.records:
         if ERASED_RECORD.get(request.state, record) is None:
             ERASED_RECORD.put(request.state, record, entry=TombstoneEntry(erasure))
-    retained = request.parameters.retention_ms > 0
-    return _advance(request, entry, "examining" if retained else "erasing", START)
+    may_keep = request.parameters.retention_ms > 0 or _was_delayed(request, erasure, entry)
+    return _advance(request, entry, "examining" if may_keep else "erasing", START)
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Checks the next batch of an erasure's records for any whose retention period has not ended,
     and returns the updated erasure `entry`. Such a record causes the action to be rejected if it is
-    in the first batch, and the erasure to be marked as refused if it is in a later one."""
-    walk = entry.walk
+    in the first batch, and the erasure to be marked as refused if it is in a later one.
+
+    An erasure that has waited for a legal hold is divided if it would cover later care.
+    """
+    walk, was_delayed = entry.walk, _was_delayed(request, erasure, entry)
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
+        if was_delayed and _is_later_care(entry, found):
+            _reopen(request, erasure, entry)
+            return _start_dividing(request, entry)
         if _is_retained(request, found):
             if entry.walk == START:
                 raise Rejected("erasure.retention_unmet", "erasure")
-            return _refuse(request, erasure, entry)
+            _reopen(request, erasure, entry)
+            return _advance(request, entry, "refused", START)
         walk = found.walk
         if seen == STEP_ENTRIES_MAX:
             return _advance(request, entry, "examining", walk)
+    for record in entry.records:  # Another erasure that has marked it may yet be refused.
+        ERASED_RECORD.put(request.state, record, entry=TombstoneEntry(erasure))
     return _advance(request, entry, "erasing", START)
 
 
@@ -197,13 +193,12 @@ def _is_retained(request: Request, found: Found) -> bool:
     return request.block.timestamp_ms < kept_until_ms
 
 
-def _refuse(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
+def _reopen(request: Request, erasure: bytes, entry: ErasureEntry) -> None:
     if not entry.records:
         close(request, owner_of(erasure), entry.category, erased=False)
     for record in entry.records:
         if ERASED_RECORD.get(request.state, record) == TombstoneEntry(erasure):
             ERASED_RECORD.put(request.state, record, entry=None)
-    return _advance(request, entry, "refused", START)
 
 
 def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
@@ -223,7 +218,7 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
 def _advance(
     request: Request, entry: ErasureEntry, status: ErasureStatus, walk: Walk, hashes: int = 0
 ) -> ErasureEntry:
-    ended = request.block.timestamp_ms if status in {"erased", "refused"} else None
+    ended = request.block.timestamp_ms if status in {"erased", "divided", "refused"} else None
     approver = entry.approved_by or request.member
     return replace(
         entry, status=status, approved_by=approver, walk=walk, hashes=hashes, ended_ms=ended
@@ -232,9 +227,7 @@ def _advance(
 
 def attest(request: Request, action: ErasureAttest) -> None:
     """Records a member's attestation that it deleted the erased content."""
-    entry = ERASURE.get(request.state, action.erasure)
-    if entry is None:
-        raise Rejected("erasure.unknown", "erasure")
+    entry = load_part(request.state, action.erasure)
     if organization_of(request.state, request.member).node is None:
         raise Rejected("erasure.not_storing", "erasure")
     if entry.status != "erased":

@@ -88,7 +88,7 @@ def _erase_versions(
     request: Request, action: RecordMove, old: RecordEntry, moved: MovedEntry
 ) -> None:
     """Erases the newest remaining versions of a moved record, whose last version is `old`."""
-    if is_held(request.state, owner_of(action.record), None):
+    if is_held(request.state, owner_of(action.record), None, request.member):
         raise Rejected("erasure.on_hold", "record")
     left = max(0, moved.unerased - MOVE_VERSIONS_MAX)
     for version in range(left + 1, moved.unerased + 1):

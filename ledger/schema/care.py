@@ -120,26 +120,41 @@ class GoalReport(Record, frozen=True, tag="goal.report"):
     document: Reference
 
 
-ERASED_RECORDS_MAX: Final = 64
-ErasedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=ERASED_RECORDS_MAX)]
+REQUESTED_RECORDS_MAX: Final = 16
+"""How many records an erasure request can name."""
+PART_RECORDS_MAX: Final = 64
+"""How many records the ledger puts in one part when it divides an erasure."""
 
 
 class ErasureRequest(Record, frozen=True, tag="erasure.request"):
-    """Requests the erasure of `records`, a category or, if neither is given, all of a patient's
-    data.
+    """Requests the erasure of `records`, a category or, if neither is given, all of a person's
+    data. The request gets one part for each of the person's ids that it affects.
 
-    Sender: the patient or a proxy.
+    Sender: the patient or a proxy, or a clinician or administrator of the hospital if the person
+    has no keys. For an organization's own records, one of its administrators or auditors.
     """
 
     erasure: CaseId
     category: CategoryId | None
-    records: ErasedRecords
+    records: Annotated[tuple[RecordId, ...], Meta(max_length=REQUESTED_RECORDS_MAX)]
+
+
+class ErasureCancel(Record, frozen=True, tag="erasure.cancel"):
+    """Withdraws or declines a part of an erasure that has not begun. `note` is the sealed reason.
+
+    Sender: the requester or the patient to withdraw it, or an administrator or auditor of the
+    patient's hospital or of a regulator to decline it.
+    """
+
+    erasure: CaseId
+    note: Hash | None
 
 
 class ErasureApprove(Record, frozen=True, tag="erasure.approve"):
-    """Approves or continues an erasure. A large erasure takes several of these actions.
+    """Approves or continues a part of an erasure. A large part takes several of these actions.
 
-    Sender: an administrator or auditor of the patient's hospital or of a regulator.
+    Sender: an administrator or auditor of the patient's hospital or of a regulator. If staff made
+    the request for a patient, only an auditor with a wallet.
     """
 
     erasure: CaseId
@@ -157,7 +172,8 @@ class ErasureAttest(Record, frozen=True, tag="erasure.attest"):
 class HoldPlace(Record, frozen=True, tag="hold.place"):
     """Places a legal hold, which blocks the erasure of a category or of all of a patient's data.
 
-    Sender: an administrator or auditor of the patient's hospital or of a regulator.
+    Sender: an administrator or auditor of the patient's hospital or of a regulator, or of another
+    author, whose hold covers only its own records.
     """
 
     hold: CaseId
@@ -183,6 +199,7 @@ CareAction: TypeAlias = (
     | CarePlanRespond
     | GoalReport
     | ErasureRequest
+    | ErasureCancel
     | ErasureApprove
     | ErasureAttest
     | HoldPlace
@@ -191,7 +208,10 @@ CareAction: TypeAlias = (
 
 
 ACTIVE_HOLDS_MAX: Final = 64
-"""The maximum number of active legal holds on one patient."""
+"""The maximum number of active legal holds on one patient id by its hospital and regulators. All
+other authors together can place as many."""
+AUTHOR_HOLDS_MAX: Final = 4
+"""One other author's share of those holds."""
 
 
 class EmergencyEntry(Record, frozen=True):
@@ -260,7 +280,20 @@ class GoalReportEntry(Record, frozen=True):
     reported_ms: Milliseconds
 
 
-ErasureStatus = Literal["requested", "examining", "erasing", "erased", "refused"]
+ErasureStatus = Literal[
+    "requested",
+    "dividing",
+    "examining",
+    "erasing",
+    "erased",
+    "divided",
+    "refused",
+    "withdrawn",
+    "declined",
+]
+Obstacle = Literal["hold", "link", "void"]
+"""Why a part of an erasure cannot be approved: a legal hold, a merge or join that is not final yet,
+or the end of the requester's authority."""
 
 
 class Walk(Record, frozen=True):
@@ -272,22 +305,32 @@ class Walk(Record, frozen=True):
 
 
 class ErasureEntry(Record, frozen=True):
-    """The erasure of `records`, a category or, if neither is set, all of a patient's data.
+    """One part of the erasure request `request`: the erasure of `records`, a category or, if
+    neither is set, all data under one patient id. `mandate` is set if a proxy requested it.
+
+    If some of its records must be kept, the others are moved to new parts (`dividing`, which last
+    began at `divided_ms`). It then waits for a legal hold to be lifted (`requested`), or ends
+    (`divided`) if it keeps only what was written after the request.
 
     Approval blocks access to the data. In status `examining`, records are checked for unexpired
     retention periods; if one is found, the status becomes `refused` and the block is lifted. In
     status `erasing`, tombstones are written. Members attest once the status is `erased`.
     """
 
+    request: CaseId
     category: CategoryId | None
-    records: ErasedRecords
+    records: Annotated[tuple[RecordId, ...], Meta(max_length=PART_RECORDS_MAX)]
     requested_by: PrincipalId
     requested_ms: Milliseconds
-    status: ErasureStatus
-    approved_by: MemberId | None
+    by_staff: bool
+    mandate: Mandate | None
     walk: Walk
-    hashes: Unsigned
-    ended_ms: Milliseconds | None
+    status: ErasureStatus = "requested"
+    approved_by: MemberId | None = None
+    hashes: Unsigned = 0
+    ended_ms: Milliseconds | None = None
+    divided_ms: Milliseconds = 0
+    note: Hash | None = None
 
 
 class TombstoneEntry(Record, frozen=True):
@@ -305,9 +348,10 @@ class AttestationEntry(Record, frozen=True):
 
 
 class HoldEntry(Record, frozen=True):
-    """A legal hold on a category or on all of a patient's data."""
+    """A legal hold on a category or on all of a patient's data, or only on what `author` wrote."""
 
     category: CategoryId | None
+    author: MemberId | None
     organization: MemberId
     placed_by: PrincipalId
     placed_ms: Milliseconds
@@ -317,16 +361,18 @@ class HoldEntry(Record, frozen=True):
 
 
 class HeldScope(Record, frozen=True):
-    """An active legal hold. Without a category, it covers all of the patient's data."""
+    """An active legal hold. Without a category or an author, it covers all of them."""
 
     hold: CaseId
     category: CategoryId | None
+    author: MemberId | None
 
 
 class HoldsEntry(Record, frozen=True):
-    """The active legal holds on a patient."""
+    """The active legal holds on a patient, and when one was last lifted (0 if never)."""
 
-    holds: Annotated[tuple[HeldScope, ...], Meta(max_length=ACTIVE_HOLDS_MAX)]
+    holds: Annotated[tuple[HeldScope, ...], Meta(max_length=2 * ACTIVE_HOLDS_MAX)]
+    lifted_ms: Milliseconds
 
 
 EMERGENCY: Final = Table("emergency/", EmergencyEntry, binary("emergency"))
@@ -355,7 +401,9 @@ CARE_PLAN_VERSION: Final = Table(
 GOAL_REPORT: Final = Table("goal-report/", GoalReportEntry, binary("plan") + binary("report"))
 """Progress reports on care plan goals."""
 ERASURE: Final = Table("erasure/", ErasureEntry, binary("erasure"))
-"""Erasure requests and their progress."""
+"""The parts of erasure requests, and their progress."""
+ERASURE_PART: Final = Table("erasure-part/", CaseEntry, binary("request") + binary("erasure"))
+"""The parts of each erasure request."""
 ERASURE_OPEN: Final = Table(
     "erasure-open/", CaseEntry, binary("hospital") + uint64("time") + binary("erasure")
 )
@@ -376,7 +424,7 @@ ACTIVE_HOLDS: Final = Table("active-holds/", HoldsEntry, binary("patient"))
 HOLD_OPEN: Final = Table(
     "hold-open/", CaseEntry, binary("hospital") + uint64("time") + binary("hold")
 )
-"""Active legal holds, by the patient's hospital."""
+"""Active legal holds, by the patient's hospital and by the author whose records they cover."""
 CASE_HISTORY: Final = Table(
     "case-history/", ListedCaseEntry, binary("organization") + uint64("time") + binary("entry hash")
 )

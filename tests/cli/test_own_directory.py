@@ -31,6 +31,7 @@ ROOT = Path(__file__).parents[2]
 BY_ADMINISTRATORS = {
     *(
         "erasure approve",
+        "erasure decline",
         "legal-hold place",
         "legal-hold lift",
         "gateway allow-sign-in",

@@ -13,6 +13,7 @@ from ledger.schema.care import (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
+    ErasureCancel,
     GoalReport,
     HoldLift,
 )
@@ -247,6 +248,9 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             ),
         ],
         [
+            harness.prepared(
+                "anna", erasure("hasty"), ErasureCancel(case_of("anna", "hasty"), None)
+            ),
             harness.prepared("admin-r", hold()),
             harness.prepared("anna", erasure()),
             harness.prepared("admin-r", HoldLift(case_of("anna", "hold"))),

@@ -56,8 +56,8 @@ def approve_change(page: Page, title: str, patient: str) -> None:
     expect(button).to_have_count(0)
 
 
-def approve_erasure(page: Page, patient: str) -> None:
+def approve_erasure(page: Page, patient: str, outcome: str = "The data is erased.") -> None:
     found = case(page, "Request for erasure", patient)
     found.get_by_label("No law requires us to keep it").check()
     press(found, "Erase at all members")
-    shows(page, "The data is erased.")
+    shows(page, outcome)

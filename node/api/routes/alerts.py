@@ -28,6 +28,7 @@ from ledger.schema.care import (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
+    ErasureCancel,
     HoldLift,
     HoldPlace,
 )
@@ -73,6 +74,7 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
+    ErasureCancel,
     HoldPlace,
     HoldLift,
     RecordMove,
@@ -240,7 +242,11 @@ def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - 
             | EmergencyReview(emergency=emergency)
         ):
             return emergency
-        case ErasureApprove(erasure=erasure) | ErasureAttest(erasure=erasure):
+        case (
+            ErasureApprove(erasure=erasure)
+            | ErasureAttest(erasure=erasure)
+            | ErasureCancel(erasure=erasure)
+        ):
             return erasure
         case HoldPlace(hold=hold) | HoldLift(hold=hold):
             return hold

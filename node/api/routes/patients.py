@@ -15,15 +15,17 @@ from client.models.patients import (
     MemberAttestation,
 )
 from ledger.access import patient_queries
-from ledger.access.patient_queries import attestations
+from ledger.access.patient_queries import attestations, erasure_parts, is_erasure_complete
 from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
+from ledger.identity.links import person_of
 from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of
 from ledger.records import careplans
-from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
+from ledger.records.erasure_requests import home_of, obstacle_of
+from ledger.schema.care import CARE_PLAN, EMERGENCY, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
 from ledger.schema.fields import Permission
 from ledger.schema.identity import PROXY_KINDS
@@ -34,7 +36,8 @@ from ledger.schema.identity_change import (
     ChangeKind,
 )
 from ledger.schema.table import Table
-from ledger.state import StateReader, decoded
+from ledger.state import ScannedState, StateReader, decoded
+from ledger.succession import acting_for
 from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import check_owner, confirm_appointment, may_see, only_author
 from node.api.server.calls import Call
@@ -74,8 +77,15 @@ async def list_emergencies(call: Call) -> Page[Any]:
 
 @ROUTES.get(endpoints.HOLDS, PATIENT_DATA, *_BY_CASE)
 async def list_holds(call: Call) -> Page[Any]:
-    """Lists the legal holds on a patient's records, including lifted ones."""
-    return await _patient_page(call, HOLD, endpoints.HOLDS.item, "erasure")
+    """Lists the legal holds on a patient's ID and those merged with it, including lifted ones."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "erasure")
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+        merged = sorted(person_of(decoded(state), owner).merged(owner))
+        return [row for each in merged for row in HOLD.page(state, each, limit, after)][:limit]
+
+    return await read_page(call, rows, endpoints.HOLDS.item)
 
 
 @ROUTES.get(endpoints.PROXIES, PATIENT_DATA, PATIENT, *paginated(16))
@@ -150,14 +160,28 @@ async def list_goal_reports(call: Call) -> Page[Any]:
 
 @ROUTES.get(endpoints.ERASURES, PATIENT_DATA, *_BY_CASE)
 async def list_erasures(call: Call) -> Page[ListedErasure]:
-    """Lists a patient's erasures, and the members that have attested to each."""
+    """Lists the parts of a patient's erasure requests, and the members that have attested to each.
+
+    A request has a part for each of the person's IDs, and more if some records must be kept.
+    """
     owner = call.arguments["owner"]
     await check_owner(call, owner, "erasure")
 
-    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+    def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+        view, now_ms = ScannedState(state), call.next_block_ms(state)
+        parts = erasure_parts(state, owner, limit, after)
+        requests = {entry.request for _, entry in parts}
+        complete = {each: is_erasure_complete(state, each, owner) for each in requests}
         return [
-            (case, entry, tuple(starmap(MemberAttestation, attestations(state, case))))
-            for case, entry in ERASURE.page(state, owner, limit, after)
+            (
+                part,
+                entry,
+                tuple(starmap(MemberAttestation, attestations(state, part))),
+                acting_for(view, home := home_of(view, part)) or home,
+                obstacle_of(view, part, entry, now_ms),
+                complete[entry.request],
+            )
+            for part, entry in parts
         ]
 
     return await read_page(call, rows, ListedErasure)

@@ -9,9 +9,9 @@ from client.models.paging import Page
 from client.models.patients import AccessCountPage, ListedAccess, ListedChange, PendingErasure
 from ledger.access import task_queries
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
-from ledger.records.erasures import is_on_hold
+from ledger.records.erasure_requests import obstacle_of
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
-from ledger.state import StateReader, decoded
+from ledger.state import ScannedState, StateReader, decoded
 from node.api.auth.access import Scope, scoped
 from node.api.auth.visibility import own_organization
 from node.api.routes.consents import listed_access
@@ -19,6 +19,7 @@ from node.api.server.calls import Call
 from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, paginated
 from node.api.server.routing import Router
+from storage.protocols import StateSnapshot
 
 T = TypeVar("T")
 ROUTES: Final = Router()
@@ -95,10 +96,10 @@ async def list_cases(call: Call) -> Page[Case]:
 async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
     """Lists the unfinished erasures of an organization's patients, oldest first."""
 
-    def rows(state: StateReader, *arguments: Any) -> list[tuple[Any, ...]]:
-        view = decoded(state)
-        found = task_queries.erasures_open(view, *arguments)
-        return [(*row, is_on_hold(view, row[1], row[2])) for row in found]
+    def rows(state: StateSnapshot, *arguments: Any) -> list[tuple[Any, ...]]:
+        view, now_ms = ScannedState(state), call.next_block_ms(state)
+        found = task_queries.erasures_open(state, *arguments)
+        return [(*row, obstacle_of(view, row[1], row[2], now_ms)) for row in found]
 
     return await _task_page(call, rows, PendingErasure)
 
@@ -111,7 +112,7 @@ async def list_open_identity_changes(call: Call) -> Page[ListedChange]:
 
 @ROUTES.get(endpoints.ACTIVE_HOLDS, _DATA_CONTROLLER, MEMBER, *paginated(40))
 async def list_active_holds(call: Call) -> Page[Any]:
-    """Lists the active legal holds on an organization's patients, oldest first."""
+    """Lists the active legal holds on an organization's patients and records, oldest first."""
     return await _task_page(call, task_queries.holds_open, endpoints.ACTIVE_HOLDS.item)
 
 

@@ -460,7 +460,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
         *("legal-hold", "place", "--patient", cli.pseudonym, "--category", "general"),
         *("--note-file", cli.file("why", CANARY), "--as", "hospital-a-administrator"),
     )
-    failure = cli.fails("erasure", "request", "--as", cli.patient)
+    failure = cli.fails("erasure", "request", "--category", "general", "--as", cli.patient)
     assert "erasure.on_hold" in failure["cause"]
     assert failure["why"] == REJECTIONS["erasure.on_hold"].rule
     (listed,) = cli.ok("legal-hold", "list", "--as", cli.patient)["holds"]

@@ -35,7 +35,7 @@ async def test_two_officers_erase_every_version(
             return await asyncio.to_thread(Terminal(capsys).run, *command)
 
     request = ("request", "--record", amended, "--record", deleted)
-    assert "sender.wrong_kind" in (await run("clinician", *request)).err
+    assert "erasure.not_own_records" in (await run("clinician", *request)).err
     assert "erasure.not_own_records" in (await run("other", *request)).err
     everything = await run("administrator", "request", "--patient", kept[:32])
     assert "erasure.not_own_records" in everything.err

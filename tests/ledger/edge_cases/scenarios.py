@@ -26,6 +26,7 @@ from ledger.schema.care import (
     EmergencyReview,
     ErasureApprove,
     ErasureAttest,
+    ErasureCancel,
     GoalReport,
     HoldLift,
 )
@@ -682,6 +683,13 @@ def request_erasure_of_a_category(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example(patient, erasure(patient=patient, category=GENERAL))
 
 
+def withdraw_erasure(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    yield step
+    yield by(patient, erasure(patient=patient))
+    yield example(patient, ErasureCancel(case_of(patient, "erasure"), None))
+
+
 def approve_erasure(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
@@ -1147,6 +1155,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     report_on_goal,
     request_erasure_of_a_record,
     request_erasure_of_a_category,
+    withdraw_erasure,
     approve_erasure,
     attest_erasure,
     place_hold,

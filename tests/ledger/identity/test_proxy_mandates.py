@@ -12,7 +12,8 @@ from ledger.rules import RULES
 from ledger.schema.care import (
     GOAL_REPORT,
     CarePlanRespond,
-    ErasureRequest,
+    ErasureApprove,
+    ErasureCancel,
     GoalReport,
 )
 from ledger.schema.consent import (
@@ -35,6 +36,7 @@ from tests.ledger.consent_harness import (
     case_of,
     consent_of,
     decision,
+    erasure,
     everything,
     grant,
     plan,
@@ -90,6 +92,9 @@ ARRANGEMENTS = {
         before=(("doctor-b", request("ask")), ("carol", grant(FOR_B))),
     ),
     "accepted plan": Arrangement(ACCEPTANCE, lambda it: it.submit("doctor-a", REPORT).ok),
+    "erasure": Arrangement(
+        erasure(), lambda it: it.submit("admin-a", ErasureApprove(erasure().erasure)).ok
+    ),
     "denial": Arrangement(
         grant(FOR_DOCTOR, "deny"), lambda it: not reads(it), True, (("anna", grant(FOR_B)),)
     ),
@@ -122,8 +127,8 @@ def end(harness: Harness, ending: str) -> None:
 
 def test_the_table_has_every_action_that_a_proxy_can_sign() -> None:
     signable = {kind for kind, rule in RULES.items() if Senders.PROXY in rule.senders}
-    # These concern the proxy's own key and appointment, or only stop an identity change.
-    sets_nothing_up = {KeyRotate, ProxyRevoke, IdentityCancel, ErasureRequest}
+    # These concern the proxy's own key and appointment, or only stop a change or an erasure.
+    sets_nothing_up = {KeyRotate, ProxyRevoke, IdentityCancel, ErasureCancel}
     assert {type(each.action) for each in ARRANGEMENTS.values()} == signable - sets_nothing_up
 
 

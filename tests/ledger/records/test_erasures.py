@@ -9,7 +9,8 @@ from chain.block import OK, Result
 from chain.types import DAY_MS
 from ledger.access import patient_queries as queries
 from ledger.actions import Action
-from ledger.records.erasures import STEP_HASHES_MAX, VERSIONS_CHECKED_MAX
+from ledger.records.erasure_requests import VERSIONS_CHECKED_MAX
+from ledger.records.erasures import STEP_HASHES_MAX
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import (
     ERASURE,
@@ -342,7 +343,7 @@ def test_proxy_needs_the_category_of_every_version_to_erase_a_record(
 
 
 def test_checks_who_requests_an_erasure(harness: Harness) -> None:
-    assert harness.bars(erasure(), "doctor-a")
+    assert harness.bars(erasure(), "gateway-a")
     assert harness.submit("guardian-a", erasure()).code == "patient.not_sender"
     cosigned = [("carol", key("carol"))]
     scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
@@ -376,7 +377,7 @@ def test_checks_who_approves_and_attests(harness: Harness) -> None:
 @pytest.mark.guarantee("C19")
 def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
     assert harness.submit("admin-a", hold(category=IMAGING)) == OK
-    for held in (erasure(), erasure(category=IMAGING), erasure(record=SCAN)):
+    for held in (erasure(category=IMAGING), erasure(record=SCAN)):
         assert harness.submit("anna", held).code == "erasure.on_hold"
     assert harness.submit("anna", erasure(category=GENERAL)) == OK
     assert harness.submit("auditor-r", hold("second")) == OK

@@ -45,6 +45,7 @@ class Erasure:
     patient: str
     category: bytes | None
     record: bytes | None
+    requested_ms: int
     done: bool = False
     attested: set[str] = field(default_factory=set)
 
@@ -53,7 +54,7 @@ class Erasure:
 class Held:
     patient: str
     category: bytes | None
-    lifted: bool = False
+    lifted_ms: int = 0
 
 
 class Erasures(RuleBasedStateMachine):
@@ -116,11 +117,11 @@ class Erasures(RuleBasedStateMachine):
             for each in written.hashes
         }
 
-    def held(self, patient: str, category: bytes | None) -> bool:
+    def held(self, patient: str, category: bytes | None, *, wholly: bool = False) -> bool:
         return any(
-            not each.lifted
+            not each.lifted_ms
             and each.patient == patient
-            and (category is None or each.category in {None, category})
+            and ((category is None and not wholly) or each.category in {None, category})
             for each in self.holds.values()
         )
 
@@ -175,11 +176,11 @@ class Erasures(RuleBasedStateMachine):
         name = self.name()
         where = category if record is None else self.records[record].category
         gone = self.gone(patient, where) if record is None else self.record_gone(record)
-        allowed = sender == patient and not gone and not self.held(patient, where)
+        allowed = sender == patient and not gone and not self.held(patient, where, wholly=True)
         action = erasure(name, patient, category, record)
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:
-            self.erasures[name] = Erasure(patient, category, record)
+            self.erasures[name] = Erasure(patient, category, record, self.harness.timestamp_ms)
 
     @precondition(lambda self: self.erasures)
     @rule(
@@ -194,12 +195,17 @@ class Erasures(RuleBasedStateMachine):
         where = wanted.category
         if wanted.record is not None:
             where = self.records[wanted.record].category
+        lifts = [each.lifted_ms for each in self.holds.values() if each.patient == wanted.patient]
+        writes = [each.at_ms for each in self.covered(wanted)]
+        if wanted.requested_ms < min(max(lifts, default=0), max(writes, default=0)):
+            return  # It would be divided to spare later care, as test_erasure_requests.py checks.
         young = any(now < each.at_ms + RETENTION_MS for each in self.covered(wanted))
         allowed = (
             sender in DATA_CONTROLLERS
             and not wanted.done
             and not self.held(wanted.patient, where)
             and not young
+            and (wanted.record is not None or not self.gone(wanted.patient, None))
         )
         steps = [ErasureApprove(case_of(wanted.patient, name))] * 2
         assert self.harness.submit(sender, *steps).ok == allowed
@@ -223,7 +229,7 @@ class Erasures(RuleBasedStateMachine):
                 assert self.harness.submit("admin-a", *steps).code == "erasure.on_hold"
                 lifted, placed = list(self.holds.items())[-1]
                 assert self.harness.submit("admin-r", HoldLift(case_of(patient, lifted))).ok
-                placed.lifted = True
+                placed.lifted_ms = self.harness.timestamp_ms
             assert self.harness.submit("admin-a", *steps).ok
             self.erasures[name].done = True
 
@@ -257,8 +263,8 @@ class Erasures(RuleBasedStateMachine):
         name = data.draw(st.sampled_from(sorted(self.holds)))
         held = self.holds[name]
         action = HoldLift(case_of(held.patient, name))
-        assert self.harness.submit("admin-r", action).ok == (not held.lifted)
-        held.lifted = True
+        assert self.harness.submit("admin-r", action).ok == (not held.lifted_ms)
+        held.lifted_ms = held.lifted_ms or self.harness.timestamp_ms
 
     @rule(patient=st.sampled_from(PATIENTS), category=st.none() | st.sampled_from(CATEGORIES))
     def grant(self, patient: str, category: bytes | None) -> None:

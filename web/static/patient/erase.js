@@ -12,6 +12,14 @@ import { Note, patientPage } from "./frame.js";
 /** @import {BodyProps} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
+/** The ledger's limit on the entries that one request names. */
+const ENTRIES_MAX = 16;
+
+const isWhole = (/** @type {any} */ { erasure }) => !erasure.category && !erasure.records.length;
+const isErased = (/** @type {any} */ { erasure }) => erasure.status === "erased";
+const isOpen = (/** @type {any} */ { erasure, obstacle }) =>
+  erasure.ended_ms === null && obstacle !== "void";
+
 export default patientPage({
   name: "erase",
   permission: "erasure",
@@ -30,24 +38,26 @@ async function load(patient) {
     patient.hospital(),
   ]);
   const holds = placed.filter(({ hold }) => hold.lifted_ms === null);
+  erasures.sort((a, b) => b.erasure.requested_ms - a.erasure.requested_ms);
+  const requests = [...Map.groupBy(erasures, ({ erasure }) => erasure.request).values()];
   return {
-    erasures: erasures.sort((a, b) => b.erasure.requested_ms - a.erasure.requested_ms),
+    requests,
+    mayAsk: !erasures.some((part) => isWhole(part) && (part.complete || isOpen(part))),
     holds,
     entries,
     parts: await partsOf(patient, entries),
     hospital: patient.session.nameOf(hospital),
-    state: stateOf(erasures, holds),
+    state: stateOf(requests, holds),
   };
 }
 
-/** Returns the erasure status of the whole record. @param {any[]} erasures @param {any[]} holds */
-function stateOf(erasures, holds) {
-  const statuses = erasures
-    .filter(({ erasure }) => !erasure.category && !erasure.records.length)
-    .map(({ erasure }) => erasure.status);
-  if (statuses.includes("erased")) return "erased";
-  if (holds.some(({ hold }) => !hold.category)) return "held";
-  return statuses.some((status) => status !== "refused") ? "requested" : "possible";
+/** Returns the erasure status of the whole record. @param {any[][]} requests @param {any[]} holds */
+function stateOf(requests, holds) {
+  const parts = requests.filter((each) => each.some(isWhole)).flat();
+  if (parts.some(({ complete }) => complete)) return "erased";
+  if (parts.some(isErased)) return "partly";
+  if (holds.some(({ hold }) => !hold.category && !hold.author)) return "held";
+  return parts.some(isOpen) ? "requested" : "possible";
 }
 
 /** @param {BodyProps<typeof load>} props */
@@ -58,55 +68,97 @@ function Body({ data, view }) {
       ({ id, hold }) =>
         html`<div class="notice warning" key=${id}>
           <p>
-            ${t("patient.erase.hold", {
+            ${t(`patient.erase.holds.${hold.author ? "own" : "all"}`, {
               who: patient.session.nameOf(hold.organization),
               parts: partsInWords(hold.category ? [hold.category] : [], data.parts),
             })}
           </p>
-          <${Note} patient=${patient} hash=${hold.note} />
+          <${Note} patient=${patient} owner=${id.slice(0, 32)} hash=${hold.note} />
         </div>`,
     )}
-    ${data.erasures.map((each) => html`<${Erasure} key=${each.id} ...${{ ...each, data, view }} />`)}
+    ${data.requests.map((request) => html`<${Request} key=${request[0].erasure.request} ...${{ request, data, view }} />`)}
     ${["goes", "stays"].map(
       (part) =>
         html`<h2>${t(`patient.erase.${part}.heading`)}</h2>
           <p>${t(`patient.erase.${part}.text`)}</p>`,
     )}
-    ${data.state === "possible" && patient.may("erasure") && html`<${RequestForm} key=${data.erasures.length} ...${{ data, view }} />`}
+    ${data.mayAsk && patient.may("erasure") && html`<${RequestForm} key=${data.requests.length} ...${{ data, view }} />`}
   `;
 }
 
-/** @param {BodyProps<typeof load> & {erasure: any, attestations: any[]}} props */
-function Erasure({ erasure, attestations, data, view: { patient } }) {
-  const label = data.entries.find(({ id }) => erasure.records.includes(id))?.label;
-  const entry = label
-    ? t("patient.erase.named_entry", { name: titleOf(label) })
-    : t("patient.erase.an_entry");
-  const what = erasure.records.length
-    ? entry
-    : partsInWords(erasure.category ? [erasure.category] : [], data.parts);
-  const deleted = attestations.filter(({ attestation }) => attestation).length;
-  return html`<section class="notice ${deleted === attestations.length ? "good" : ""}">
-    <h2>${t("patient.erase.asked", { what, date: date(erasure.requested_ms) })}</h2>
-    <p>
-      ${t(`patient.erase.statuses.${erasure.status}`, { hospital: data.hospital, deleted, all: attestations.length })}
-    </p>
+/**
+ * Shows a request. It has a part for each of the person's IDs, and more if entries must be kept.
+ * @param {BodyProps<typeof load> & {request: any[]}} props
+ */
+function Request({ request, data, view: { patient, done } }) {
+  const { session } = patient;
+  const [{ erasure: first, complete }] = request;
+  const confirmations = confirmationsOf(request.filter(isErased));
+  const deleted = confirmations.filter(({ atMs }) => atMs).length;
+  const all = confirmations.length;
+  const remaining = request
+    .filter((part) => !isErased(part))
+    .map(({ erasure, obstacle, organization }) =>
+      t(`patient.erase.statuses.${obstacle ?? erasure.status}`, {
+        hospital: session.nameOf(organization),
+      }),
+    );
+  const cancellations = request
+    .filter(({ erasure }) => ["requested", "dividing"].includes(erasure.status))
+    .map(({ id }) => ({ type: "erasure.cancel", erasure: id }));
+  const isOwn = first.requested_by === session.wallet.principal;
+  async function withdraw() {
+    await session.submit(cancellations);
+    await done(t("patient.erase.withdrawn"));
+  }
+  const asked = { what: scopeInWords(request, data), date: date(first.requested_ms) };
+  const progress = all ? (complete ? "all" : "some") : "none";
+  return html`<section class="notice ${progress === "all" && deleted === all ? "good" : ""}">
+    <h2>${isOwn ? t("patient.erase.asked", asked) : t("patient.erase.asked_for_you", asked)}</h2>
+    <p>${t(`patient.erase.progress.${progress}`, { deleted, all })}</p>
+    ${[...new Set(remaining)].map((text) => html`<p>${text}</p>`)}
+    ${request.map(({ id, erasure }) => html`<${Note} key=${id} patient=${patient} owner=${id.slice(0, 32)} hash=${erasure.note} />`)}
     ${
-      erasure.status === "erased" &&
+      all > 0 &&
       html`<${Table}
         titles=${[t("patient.erase.member"), t("patient.erase.deleted")]}
-        rows=${attestations.map(({ organization, attestation }) => [
-          patient.session.nameOf(organization),
-          attestation ? dateTime(attestation.attested_ms) : t("patient.erase.not_yet"),
+        rows=${confirmations.map(({ member, atMs }) => [
+          session.nameOf(member),
+          atMs ? dateTime(atMs) : t("patient.erase.not_yet"),
         ])}
       />`
     }
+    ${cancellations.length > 0 && (isOwn || !patient.appointment) && html`<${Form} kind="secondary" submit=${t("patient.erase.withdraw")} action=${withdraw} />`}
   </section>`;
+}
+
+/** Returns when each member had confirmed all of `parts`, or 0. @param {any[]} parts */
+function confirmationsOf(parts) {
+  const owed = parts.flatMap(({ attestations }) => attestations);
+  return [...Map.groupBy(owed, (each) => each.organization)].map(([member, own]) => {
+    const times = own.map(({ attestation }) => attestation?.attested_ms ?? 0);
+    return { member, atMs: times.includes(0) ? 0 : Math.max(...times) };
+  });
+}
+
+/** @param {any[]} request @param {Awaited<ReturnType<typeof load>>} data */
+function scopeInWords(request, { entries, parts }) {
+  const wide = request.map(({ erasure }) => erasure).filter(({ records }) => !records.length);
+  if (wide.length) {
+    const { category } = wide.find((each) => parts.has(each.category)) ?? wide[0];
+    return partsInWords(category ? [category] : [], parts);
+  }
+  const records = new Set(request.flatMap(({ erasure }) => erasure.records));
+  const label = records.size === 1 && entries.find(({ id }) => records.has(id))?.label;
+  return label
+    ? t("patient.erase.named_entry", { name: titleOf(label) })
+    : t("patient.erase.entries", { count: records.size });
 }
 
 /** @param {BodyProps<typeof load>} props */
 function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
   const [extent, setExtent] = useState("all");
+  const [count, setCount] = useState(1);
   /** @type {Record<string, string[][]>} */
   const options = {
     record: entries.map(({ id, label, record }) => [
@@ -115,14 +167,16 @@ function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
     ]),
     category: [...parts],
   };
-  /** @param {{extent: string, category?: string, record?: string}} values */
-  async function request({ category, record }) {
+  const fields = Array.from({ length: extent === "record" ? count : 1 }, (_, at) => extent + at);
+  /** @param {Record<string, string>} values */
+  async function request(values) {
+    const chosen = [...new Set(fields.map((name) => values[name]).filter(Boolean))].sort();
     await patient.session.submit([
       {
         type: "erasure.request",
         erasure: await patient.session.newId(patient.id),
-        category,
-        records: record ? [record] : [],
+        category: extent === "category" ? chosen[0] : undefined,
+        records: extent === "record" ? chosen : [],
       },
     ]);
     await done(t("patient.erase.done"));
@@ -140,14 +194,18 @@ function RequestForm({ data: { entries, parts }, view: { patient, done } }) {
       </div>
       ${
         extent in options &&
-        html`<${Field}
-          key=${extent}
-          label=${t(`patient.erase.which.${extent}`)}
-          name=${extent}
-          required
-          options=${[["", t("patient.choose")], ...options[extent]]}
-        />`
+        fields.map(
+          (name, at) =>
+            html`<${Field}
+              key=${name}
+              label=${t(`patient.erase.which.${extent}`)}
+              name=${name}
+              required=${at === 0}
+              options=${[["", t("patient.choose")], ...options[extent]]}
+            />`,
+        )
       }
+      ${extent === "record" && count < ENTRIES_MAX && html`<p><button type="button" class="secondary" onClick=${() => setCount(count + 1)}>${t("patient.erase.another")}</button></p>`}
       <${Choice} name="sure" required label=${t("patient.erase.sure")} />
     <//>
   </section>`;

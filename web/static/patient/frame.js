@@ -158,10 +158,10 @@ export function Reveal({ label, kind = "secondary", form, children }) {
 
 /**
  * Shows the text of a note, if there is one.
- * @param {{patient: Patient, hash: string | null}} props
+ * @param {{patient: Patient, hash: string | null, owner?: string}} props
  */
-export function Note({ patient, hash }) {
-  const load = useLoad(async () => hash && patient.note(hash), [hash]);
+export function Note({ patient, hash, owner }) {
+  const load = useLoad(async () => hash && patient.note(hash, owner), [hash]);
   const code = load.error instanceof Problem ? load.error.code : "";
   // Both errors are expected for a proxy and after a key change.
   if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))

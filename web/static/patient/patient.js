@@ -89,8 +89,8 @@ export class Patient {
   }
 
   /** Returns the text of a note about the patient. @param {string} hash */
-  async note(hash) {
-    return (await notesModule()).openNote(this.session, hash, this.id);
+  async note(hash, owner = this.id) {
+    return (await notesModule()).openNote(this.session, hash, owner);
   }
 
   /**

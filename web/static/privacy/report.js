@@ -137,7 +137,13 @@ function figures({ counts, cases, madeMs }, member) {
     their_emergencies: outcomes("emergency", "others"),
     our_disputes: outcomes("dispute", "ours"),
     their_disputes: outcomes("dispute", "others"),
-    erasures: outcomes("erasure", "others", ["erased", "refused"]),
+    erasures: outcomes("erasure", "others", [
+      "erased",
+      "divided",
+      "refused",
+      "declined",
+      "withdrawn",
+    ]),
   };
 }
 

@@ -68,6 +68,7 @@ export default function ToDo({ session }) {
       <${Loaded} load=${changes}><${ShowMore} items=${changes.data}>${cards}<//><//>
       ${tasks.length > 0 && html`<h2>${t("privacy.todo.urgent_first")}</h2>`}
       <${ShowMore} items=${tasks}>${cards}<//>
+      ${session.wallet.kind === "administrator" && html`<${Details} key=${`erase ${tasks.length}`} summary=${t("privacy.erasure.new")}><${RequestErasure} ...${{ session, succeed }} /><//>`}
       <h2>${t("privacy.holds.title")}</h2>
       <p>${t("privacy.holds.count", { count: holds.length })}</p>
       <${ShowMore} items=${holds}>${cards}<//>
@@ -119,10 +120,12 @@ async function loadCases(session) {
       dueMs: answerDueMs(each.dispute.disputed_ms),
     })),
     ...erasures
-      .filter(({ held }) => !held)
+      .filter(({ obstacle }) => obstacle !== "hold")
       .map((each) => ({ ...each, Card: Erasure, dueMs: answerDueMs(each.erasure.requested_ms) })),
   ];
-  const blocked = new Set(erasures.filter(({ held }) => held).map(({ id }) => patientOf(id)));
+  const blocked = new Set(
+    erasures.filter(({ obstacle }) => obstacle === "hold").map(({ id }) => patientOf(id)),
+  );
   return {
     tasks: tasks.sort((a, b) => a.dueMs - b.dueMs),
     holds: holds.map((each) => ({ ...each, Card: Hold, blocks: blocked.has(patientOf(each.id)) })),
@@ -290,38 +293,89 @@ function Erasure(props) {
   const {
     session,
     succeed,
-    item: { id, erasure },
+    item: { id, erasure, obstacle },
   } = props;
   const patient = patientOf(id);
   const scope = erasure.records.length ? "record" : erasure.category ? "category" : "all";
 
-  /** A large erasure takes several transactions. */
+  /** A large erasure takes several transactions, and gets more parts if entries must be kept. */
   async function approve() {
-    let entry;
+    let parts,
+      due = [{ id }];
     do {
-      await session.submit([{ type: "erasure.approve", erasure: id }]);
+      for (const part of due) await session.submit([{ type: "erasure.approve", erasure: part.id }]);
       const all = await session.list(`/v1/patients/${patient}/erasures`);
-      entry = all.find((each) => each.id === id).erasure;
-    } while (entry.ended_ms === null);
-    if (entry.status === "refused") throw new Problem("erasure.retention_unmet");
-    await succeed(t("privacy.erasure.done"));
+      parts = all.filter(
+        (each) => each.erasure.request === erasure.request && patientOf(each.id) === patient,
+      );
+      due = parts.filter((each) => each.erasure.ended_ms === null && !each.obstacle);
+    } while (due.length);
+    if (parts.every((each) => each.erasure.status === "refused"))
+      throw new Problem("erasure.retention_unmet");
+    await succeed(parts[0].complete ? t("privacy.erasure.done") : t("privacy.erasure.incomplete"));
   }
 
+  /** @param {{noteText: string}} values */
+  async function decline({ noteText }) {
+    const others = obstacle === "void" ? [] : [patientOf(erasure.request)];
+    await submitWithNote(
+      session,
+      { type: "erasure.cancel", erasure: id },
+      { noteText, patient, others },
+    );
+    await succeed(t("privacy.erasure.declined"));
+  }
+
+  const who = erasure.by_staff ? t("privacy.erasure.staff") : t("privacy.erasure.patient");
+  const values = { who, date: date(erasure.requested_ms), count: erasure.records.length };
   return html`<${Case} ...${props} title=${t("privacy.erasure.title")}>
-    <p>${t(`privacy.erasure.${scope}`, { date: date(erasure.requested_ms) })}</p>
+    <p>${t(`privacy.erasure.${scope}`, values)}</p>
     ${
-      erasure.status === "requested"
-        ? html`<${Form} kind="danger" submit=${t("privacy.erasure.approve")} action=${approve}>
-              <${Choice} name="sure" required label=${t("privacy.erasure.sure")} />
-            <//>
+      erasure.status === "requested" || obstacle
+        ? html`${
+              obstacle
+                ? html`<p>${t(`privacy.erasure.obstacles.${obstacle}`)}</p>`
+                : html`<${Form}
+                    kind="danger"
+                    submit=${t("privacy.erasure.approve")}
+                    action=${approve}
+                  >
+                    <${Choice} name="sure" required label=${t("privacy.erasure.sure")} />
+                  <//>`
+            }
             <${Details} summary=${t("privacy.erasure.keep")}
               ><${PlaceHold} ...${{ session, succeed, patient }} category=${erasure.category}
-            /><//>`
+            /><//>
+            <${Details} summary=${t("privacy.erasure.cannot")}>
+              <${Form} submit=${t("privacy.erasure.decline")} action=${decline}>
+                <${NoteField} label=${t("privacy.erasure.why")} />
+              <//>
+            <//>`
         : html`<${Form} submit=${t("privacy.erasure.finish")} action=${approve}
             ><p>${t("privacy.erasure.interrupted")}</p><//
           >`
     }
   <//>`;
+}
+
+/** The form with which an administrator asks to erase a patient without keys. @param {Context} props */
+function RequestErasure({ session, succeed }) {
+  /** @param {{code: string}} values */
+  async function request({ code }) {
+    const erasure = await session.newId(patientIn(code));
+    await session.submit([{ type: "erasure.request", erasure, records: [] }]);
+    await succeed(t("privacy.erasure.requested"));
+  }
+  return html`<${Form} kind="danger" submit=${t("privacy.erasure.request")} action=${request}>
+    <${Field} name="code" required autocomplete="off" label=${t("privacy.erasure.pseudonym")} />
+  <//>`;
+}
+
+/** Returns the pseudonym in a card code or a typed pseudonym. @param {string} code */
+function patientIn(code) {
+  const patient = readCardCode(code)?.patient ?? code.trim().toLowerCase();
+  if (!/^[0-9a-f]{32}$/.test(patient)) throw new Problem("card.malformed");
+  return patient;
 }
 
 /** @param {CaseProps} props */
@@ -339,6 +393,7 @@ function Hold(props) {
   }
   return html`<${Case} ...${props} title=${t("privacy.holds.hold")}>
     <p>${hold.category ? t("privacy.holds.category", values) : t("privacy.holds.all", values)}</p>
+    ${hold.author && html`<p>${t("privacy.holds.own", values)}</p>`}
     ${hold.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${hold.note} />`}
     ${blocks && html`<p>${t("privacy.holds.blocks")}</p>`}
     ${mayLift && html`<${Form} kind="secondary" submit=${t("privacy.holds.lift")} action=${lift} />`}
@@ -352,8 +407,7 @@ function Hold(props) {
 function PlaceHold({ session, succeed, patient: given, category }) {
   /** @param {{code: string, noteText: string}} values */
   async function place({ code, noteText }) {
-    const patient = given ?? readCardCode(code)?.patient ?? code.trim().toLowerCase();
-    if (!/^[0-9a-f]{32}$/.test(patient)) throw new Problem("card.malformed");
+    const patient = given ?? patientIn(code);
     const { principal } = await session.get(`/v1/principals/${patient}`);
     await submitWithNote(
       session,

@@ -133,7 +133,7 @@ async def test_erasures_and_holds_are_listed_until_they_end(node: Node) -> None:
         builder.add(action)
         await committed(node, builder)
         found = await listed(node, f"{OWN}/erasures")
-        return [(bytes.fromhex(each["id"]), each["held"]) for each in found]
+        return [(bytes.fromhex(each["id"]), each["obstacle"] == "hold") for each in found]
 
     patient, officer = node.cast.patient, node.cast.auditor
     assert await after(patient, ErasureRequest(first, None, (record,))) == [(first, False)]
