@@ -328,6 +328,7 @@ def applicable_consents(
     by_proxies: list[Considered] = []
     patient_denies = False
     person = person_of(state, target.patient)
+    governors = person.governors(target.patient, at_ms, target.author)
     grantees = [(actor.principal, True)]
     if not is_app(state, actor.principal):
         grantees.append((organization_owner(actor.organization), False))
@@ -337,9 +338,7 @@ def applicable_consents(
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
             applies = entry.effect == "deny" or (
-                keys_cover(state, target)
-                if patient == target.patient
-                else patient in person.governors(target.patient, at_ms, target.author)
+                keys_cover(state, target) if patient == target.patient else patient in governors
             )
             if applies and entry.is_active(at_ms) and _fits(entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)

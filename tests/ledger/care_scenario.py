@@ -152,6 +152,8 @@ def _merges_and_moves(harness: Harness, blocks_before: int) -> list[list[Prepare
     changes = (merger("bert", "carl"), separation("bert", "carl", old))
     move = RecordMove(changes[1].change, read_at, old, 1, new)
     signers = [(each, key(each)) for each in ("auditor-a", "bert", "carl")]
+    join, undo = join_proposal("guest", "bert", "doctor-a"), separation("bert", "guest")
+    approval = IdentityApprove(join.change, person("auditor-a"))
     merge, separate = (
         harness.prepared(
             "gateway-a", each, IdentityApprove(each.change, person("auditor-a")), approvals=signers
@@ -168,7 +170,7 @@ def _merges_and_moves(harness: Harness, blocks_before: int) -> list[list[Prepare
             harness.prepared("gateway-a", read, move),
             harness.prepared("gateway-a", registration("guest")),
             harness.prepared("bert", grant(consent_of("bert", "hospital-a"))),
-            harness.prepared("gateway-a", join_proposal("guest", "bert", "doctor-a")),
+            harness.prepared("gateway-a", join, approval, undo, approvals=signers),
         ],
     ]
 

@@ -274,7 +274,9 @@ def test_objection_stands_until_it_is_overruled(change: Change) -> None:
     earlier = Change(change.harness, change.kind)
     earlier.start()
     assert change.propose() == change.send(IdentityCancel, "anna") == "ok"
-    assert change.propose("nurse-a") == earlier.finish() == "identity.objected"
+    assert change.propose("nurse-a") == "identity.objected"
+    change.harness.pass_time(change.harness.parameters.recovery_wait_ms)
+    assert earlier.send(IdentityComplete, "gateway-a") == "identity.objected"
     assert change.send(IdentityCancel, "nurse-a") == "identity.not_party"
     assert (change.send(IdentityCancel, "doctor-a"), change.status) == ("ok", "withdrawn")
     change.harness.pass_time(2 * DECISION_MS_MAX)

@@ -1,4 +1,4 @@
-"""Every action about a patient against every kind of link, in both directions (ADR 0071).
+"""Every action about a patient against every kind of link (invariant 17 of docs/ledger.md).
 
 A probe acts under the id `x` and returns whether that reached the id `y`. Each probe names the kind
 of reach that it needs, and each link lists the kinds that it gives.
@@ -334,6 +334,38 @@ def identity_changes(world: World, x: str, y: str) -> bool:
     return any(world.submit(gateway, each).code != "identity.not_hospital" for each in proposals)
 
 
+def erases(world: World, y: str) -> bool:
+    """Approves every open part of an erasure, and returns whether that erased `y`."""
+    for part, _ in list(care.ERASURE.scan(decoded(world.state), person(y))):
+        world.tries(staff("auditor", y), care.ErasureApprove(part))
+    return scope_of(decoded(world.state), person(y)).erased
+
+
+@probe("governs", "erasure.request erasure.approve")
+def erasure(world: World, x: str, y: str) -> bool:
+    world.tries(x, acts.erasure(patient=x))
+    return erases(world, y)
+
+
+@probe("hospital", "erasure.approve erasure.cancel")
+def deciding_an_erasure(world: World, x: str, y: str) -> bool:
+    asked = acts.erasure(patient=y, record=record_of(y, "note"))
+    world.does(y, asked)
+    decisions = care.ErasureApprove(asked.erasure), care.ErasureCancel(asked.erasure, None)
+    (allowed,) = {fork(world).tries(staff("auditor", x), each) for each in decisions}
+    return allowed
+
+
+@probe("merged", "hold.place hold.lift")
+def legal_hold(world: World, x: str, y: str) -> bool:
+    asked = acts.erasure(patient=y, record=record_of(y, "note"))
+    world.does(staff("admin", x), acts.hold(patient=x))
+    is_held = not fork(world).tries(y, asked)
+    world.does(staff("admin", x), care.HoldLift(case_of(x, "hold")))
+    world.does(y, asked)
+    return is_held
+
+
 WITHOUT_LINKS = {
     "only the author or its custodians act, on one id's keys or records": (
         "record.reseal record.move key.split key.reseal key.inherited share.grant"
@@ -344,7 +376,7 @@ WITHOUT_LINKS = {
     ),
     "no existing patient is concerned": (
         "patient.register principal.enroll key.lease lease.delegate organization.rekey "
-        "custodians.name custodians.approve handover.offer handover.accept"
+        "principal.block custodians.name custodians.approve handover.offer handover.accept"
     ),
 }
 """The actions that have no probe, by the reason why."""
@@ -382,7 +414,9 @@ def test_undoing_ends_what_was_decided_while_linked(name: str) -> None:
     world.does(x, read)
     late = acts.key_grant(acts.logged(world, read))
     world.does("gateway-a", acts.rotation(1, person(y)))
+    world.does(x, acts.erasure(patient=x))
     undo(world, LINKS[name])
+    assert not erases(world, y)
     assert not any(world.reads(each, y) for each in (x, "nurse-b", "guardian-a"))
     assert world.submit("gateway-a", late).code == "access.basis_not_active"
     written = world.submit("gateway-a", replace(put(record_of(y, "later")), epoch=1))
