@@ -323,6 +323,7 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     assert seen["emergencies"][0]["reason"] == CANARY, "the reviewer can read the reason"
     words = cli.file("words", "She was unconscious.")
     cli.ok(*review, "hospital-a-auditor", "--note-file", words)
+    permit_billing(cli)
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-b")
     assert seen["emergencies"][0]["review"] == "She was unconscious."
     (seen,) = cli.ok("emergency", "list", "--as", cli.patient)["emergencies"]

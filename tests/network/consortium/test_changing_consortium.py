@@ -322,7 +322,7 @@ async def test_every_accepted_transaction_has_a_receipt_that_verifies_offline(
 ) -> None:
     """Uses the newest member's node, which synced the first blocks from its peers."""
     genesis, on_chain = load_genesis(consortium.genesis), set()
-    async with consortium.api(NEW) as api:
+    async with consortium.api(NEW, NEW) as api:
         for height in range(1, (await consortium.status(NEW))["height"] + 1):
             for each in (await api.get_json(f"/v1/blocks/{height}"))["transactions"]:
                 raw = await api.receipt(bytes.fromhex(each["id"]))

@@ -87,7 +87,7 @@ async def test_imported_node_serves_records_votes_and_is_the_source_of_another_i
     for name in (A, WHOLESALER):
         await consortium.wait_for_exit(name, signal.SIGTERM)
     height = await consortium.submit(NEW, B, enrollment())
-    async with consortium.api(NEW) as api:
+    async with consortium.api(NEW, NEW) as api:
         seals = (await api.get_json(f"/v1/blocks/{height}"))["certificate"]["seals"]
     assert NEW in [each["validator"] for each in seals]
 
