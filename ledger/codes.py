@@ -261,6 +261,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "erasure.exists": Explanation(
             "An erasure with this id already exists.", "Generate a new random id."
         ),
+        "erasure.in_progress": Explanation(
+            "An earlier erasure of this category has not finished yet.",
+            "Approve the earlier erasure until it ends, and then approve this one.",
+        ),
         "erasure.link_unsettled": Explanation(
             "This part of the erasure depends on a merge or join that is not final yet.",
             "Wait until the link is confirmed, its waiting period has ended, and no one proposes "
@@ -596,7 +600,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "This data has been erased or is being erased, so it cannot be written, shared "
                 "or read."
             ),
-            "Use another category. If all of the patient's data was erased, nothing can be added.",
+            "Write a new record. If all of the patient's data was erased, nothing can be added.",
         ),
         "sender.wrong_kind": Explanation(
             "This kind of principal may not send this action.",

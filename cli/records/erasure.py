@@ -27,6 +27,7 @@ _OBSTACLES: Final = {
     "void": "void, because the requester no longer decides about this data",
 }
 _NOT_FOR_NOW: Final = (
+    "erasure.in_progress",
     "erasure.not_approver",
     "erasure.not_party",
     "erasure.retention_unmet",

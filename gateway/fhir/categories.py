@@ -22,7 +22,13 @@ from gateway.fhir.outcome import problem
 from gateway.fhir.planning import Step
 from gateway.fhir.references import relative
 from gateway.fhir.supported import TRAILS
-from ledger.ids import EMERGENCY_TYPES, derived_categories, owner_of, restricted_category
+from ledger.ids import (
+    EMERGENCY_TYPES,
+    derived_categories,
+    emergency_summary,
+    owner_of,
+    restricted_category,
+)
 
 _PART: Final = re.compile(rb"\b(Binary|Medication)/([0-9a-f]{64})\b")
 _DRUG_CODINGS: Final = ("medicationCodeableConcept.coding", "code.coding", "contained.code.coding")
@@ -43,10 +49,6 @@ class Stored(Protocol):
 
     def category(self, record: bytes) -> bytes | None:
         """Returns the current category of `record`, or None if that is the general category."""
-        ...
-
-    def summary(self, owner: bytes) -> bytes | None:
-        """Returns the emergency summary category of `owner`, or None if it has been erased."""
         ...
 
     def is_organization(self, owner: bytes) -> bool: ...
@@ -120,8 +122,8 @@ def categories(
             found[part] = restricted_category(owner)
         elif found[part] is not None:
             continue
-        elif step.type == "Medication" and stored.summary(owner) in followed - {None}:
-            found[part] = stored.summary(owner)
+        elif step.type == "Medication" and emergency_summary(owner) in followed:
+            found[part] = emergency_summary(owner)
         elif step.action == "create" and len(followed) == 1:
             found[part] = followed.pop()
         elif step.type == "Binary" and followed - {None}:
@@ -159,7 +161,7 @@ def _trail_category(
         category = found[each] if each in found else stored.category(each)
         if stored.is_organization(owner_of(each)):
             continue
-        if category in {None, stored.summary(owner_of(each))}:
+        if category in {None, emergency_summary(owner_of(each))}:
             theirs.add(None)
         else:
             theirs.add(category if owner_of(each) == owner_of(record) else restricted)
@@ -187,7 +189,7 @@ def _own_category(
     if labeled or in_labeled_bundle or stored.was_restricted(step):
         return restricted
     may_move = step.type in rules.emergency_types and not (tagged or "general" in _tags(resource))
-    if not may_move or current not in {None, summary := stored.summary(owner)}:
+    if not may_move or current not in {None, summary := emergency_summary(owner)}:
         return current
     if not step.type.startswith("Medication"):
         return summary

@@ -24,7 +24,7 @@ from ledger.access.decision import target_of
 from ledger.identity.links import person_of
 from ledger.identity.persons import are_separated, survivor
 from ledger.ids import emergency_summary, owner_of
-from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.records.scopes import is_record_erased
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
@@ -109,7 +109,6 @@ def is_own(store: ResourceStore, record: bytes) -> bool:
     return (
         target is not None
         and target.author == store.chain.owner
-        and not is_erased(scope_of(state, target.patient), target.category)
         and not is_record_erased(state, record)
     )
 

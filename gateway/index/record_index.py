@@ -55,7 +55,7 @@ from ledger.access.decision import author_of
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.moves import is_unfinished_copy
-from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.records.scopes import category_scope, is_record_erased, scope_of
 from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState
@@ -281,7 +281,7 @@ class RecordIndex:
             for record in records:
                 entry, known = queries.record(state, record), indexed.pop(record, None)
                 if entry is not None and entry.retracted:
-                    self.persons.forget(owner_of(record), None, record)
+                    self.persons.forget(owner_of(record), record)
                 if entry is None or known is None or entry.version <= known.version:
                     continue
                 self._index.withdraw(rows, known)
@@ -291,17 +291,36 @@ class RecordIndex:
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes the index rows and demographics of `record`. If that is None, deletes those of
-        `category` or, if that is None too, of `owner`, together with the keys in the vault."""
+        """Deletes the index rows and demographics of `record`. If that is None, deletes what was
+        erased in `category` or, if that is None too, all of `owner`, and the keys in the vault."""
         with self._database.writing() as rows:
-            if record is not None:
-                self._index.remove(rows, [record])
-            else:
-                self._index.remove_owner(rows, owner, category)
+            if record is None and category is None:
+                self._index.remove_owner(rows, owner)
+                self.visibility.forget(rows, owner)
+                self.persons.forget(owner)
+            for each in [record] if record else self._erased_in(owner, category):
+                self._index.remove(rows, [each])
+                self.visibility.forget(rows, owner, each)
+                self.persons.forget(owner, each)
+            if record is None:
                 self._vault.forget(owner, category)
-            self.visibility.forget(rows, owner, category, record)
-            self.persons.forget(owner, category, record)
         self.inventory.forget(owner)
+
+    def _erased_in(self, owner: bytes, category: bytes | None) -> list[bytes]:
+        """Returns the records whose indexed version a finished erasure of `category` covers. An
+        unfinished one does not count, because it can still be refused."""
+        if category is None:
+            return []
+        with self._chain.snapshot() as state:
+            until_ms = category_scope(scope_of(state, owner), category).finished_ms
+            indexed = self.known([record for record, _ in RECORD.scan(state, owner)])
+            return [
+                record
+                for record, known in indexed.items()
+                if known.category == category
+                and (entry := queries.record_version(state, record, known.version)) is not None
+                and entry.timestamp_ms <= until_ms
+            ]
 
     @asynccontextmanager
     async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
@@ -426,7 +445,6 @@ def _is_current(state: DecodedState, item: IndexItem) -> bool:
     return (
         entry is not None
         and entry.version == item.version
-        and not is_erased(scope_of(state, owner_of(item.record)), item.category)
         and not is_record_erased(state, item.record)
         and not is_unfinished_copy(state, item.record)
     )

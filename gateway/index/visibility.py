@@ -277,21 +277,17 @@ class Visibility:
                 found.update((each, known[each][1]) for each in wanted)
         return found
 
-    def forget(
-        self, rows: Rows, owner: bytes, category: bytes | None = None, record: bytes | None = None
-    ) -> None:
-        """Deletes the permission rows of a record, a category or all of `owner`. Call it in the
+    def forget(self, rows: Rows, owner: bytes, record: bytes | None = None) -> None:
+        """Deletes the permission rows of a record or all of `owner`. Call it in the
         database transaction that removes those records from the search index."""
         if record is not None:
             rows.run("DELETE FROM withheld WHERE record = ?", (record,))
             return
-        groups = _groups_of(rows, owner)
-        gone = [each[:1] for key, each in groups.items() if category in {None, key.category}]
+        gone = [each[:1] for each in _groups_of(rows, owner).values()]
         rows.many("DELETE FROM permission WHERE grp = ?", gone)
         rows.many("DELETE FROM grp WHERE id = ?", gone)
-        if len(gone) == len(groups):
-            _clear(rows, owner)
-            rows.run("DELETE FROM withheld WHERE owner = ?", (owner,))
+        _clear(rows, owner)
+        rows.run("DELETE FROM withheld WHERE owner = ?", (owner,))
 
     # Searches.
 

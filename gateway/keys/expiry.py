@@ -14,7 +14,7 @@ from gateway.database import Database, Primary
 from gateway.keys.rights import current_name, next_end_ms
 from ledger.actions import Action
 from ledger.ids import OWNER_BYTES
-from ledger.records.scopes import is_erased, scope_of
+from ledger.records.scopes import scope_of
 from ledger.state import decoded
 from node.backend import Busy
 from node.containment import failing
@@ -79,14 +79,11 @@ class ConsentExpiry:
             raise errors[0]
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Deletes the stored consent expiry times of the erased patient `owner`, or only of
-        `category` if one is given. Does nothing if only one `record` was erased."""
-        tags = self._tags(owner, category or b"")
-        with self._database.writing() as rows:
-            if category is not None:
-                rows.run("DELETE FROM consent_end WHERE owner = ? AND category = ?", tags)
-            elif record is None:
-                rows.run("DELETE FROM consent_end WHERE owner = ?", tags[:1])
+        """Deletes the stored consent expiry times of the erased patient `owner`. Does nothing if
+        the erasure is limited to one `category` or `record`, because newer keys still expire."""
+        if category is None and record is None:
+            with self._database.writing() as rows:
+                rows.run("DELETE FROM consent_end WHERE owner = ?", self._tags(owner, b"")[:1])
 
     def _assign(self, block: FollowedBlock) -> None:
         with self._database.writing() as rows:
@@ -140,7 +137,7 @@ class ConsentExpiry:
         with self._database.writing() as rows:
             state = decoded(self._chain.state)
             for at_ms, owner, category in ends:
-                if at_ms >= 1 << 63 or is_erased(scope_of(state, owner), category):
+                if at_ms >= 1 << 63 or scope_of(state, owner).erased:
                     continue
                 tags = self._tags(owner, category)
                 rows.run(

@@ -19,7 +19,7 @@ from gateway.keys.vault import Vault
 from ledger.access import patient_queries
 from ledger.authority import organization_of
 from ledger.identity.rekeying import count_keys
-from ledger.records.scopes import is_erased, scope_of
+from ledger.records.scopes import is_key_erased
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.record import KEY_GRANT, SHARES, GrantedShare
 from ledger.state import StateReader, decoded
@@ -112,7 +112,7 @@ class Keyring:
         with suppress(DatabaseProblem), self._vault.database.writing():
             state = decoded(self._chain.state)
             for key in keys:
-                if not is_erased(scope_of(state, key.name.owner), key.name.category):
+                if not is_key_erased(state, *key.name.parts):
                     store(key)
 
     def _sources(

@@ -23,7 +23,6 @@ from gateway.keys.rights import (
     changes_in,
     current_names,
     epochs_in_use,
-    is_category_erased,
     may_be_sealed_to_old_key,
 )
 from gateway.keys.rotation import KeyRotator
@@ -32,6 +31,7 @@ from ledger.access.task_queries import identity_changes_open
 from ledger.actions import Action
 from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH
+from ledger.records.scopes import is_key_erased
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
 from ledger.schema.identity_change import IdentityCancel, IdentityComplete
@@ -115,8 +115,7 @@ class KeyResealer(BlockConsumer):
         return [
             name
             for name in self._first_epochs(block)
-            if may_be_sealed_to_old_key(state, name)
-            and not is_category_erased(state, name.owner, name.category)
+            if may_be_sealed_to_old_key(state, name) and not is_key_erased(state, *name.parts)
         ]
 
     async def _reseal_all(self, patient: bytes, current: Sequence[CategoryName]) -> None:
@@ -135,7 +134,7 @@ class KeyResealer(BlockConsumer):
         state = decoded(self._chain.state)
         authors = (self._chain.owner, *self._inheritance.authors(state))
         names = [name for author in authors for name in current_names(state, patient, author)]
-        return [each for each in names if not is_category_erased(state, patient, each.category)]
+        return [each for each in names if not is_key_erased(state, *each.parts)]
 
     def _pending(self, patient: bytes, current: Sequence[CategoryName]) -> _PendingReseal:
         with self._chain.snapshot() as state:

@@ -26,7 +26,7 @@ from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms, is_granted
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
-from ledger.records.scopes import check_fresh, is_erased, scope_of
+from ledger.records.scopes import check_fresh, is_key_erased
 from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep, IdentityChangeEntry
 from ledger.schema.record import CATEGORY, EPOCH, KEY_GRANT, RECORD, KeyGrantEntry, RecordEntry
@@ -81,6 +81,7 @@ def needed_epochs(
         if not is_granted(
             state, KEY_GRANT.key(patient, content.category, content.author, epoch, reader), reader
         )
+        and not is_key_erased(state, patient, content.category, content.author, epoch)
     ]
     if not missing:
         return ()
@@ -128,7 +129,8 @@ def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent)
                 if version.content is not None and version.content.category == content.category:
                     found.add(version.content.epoch)
         after = page[-1][0]
-    return found
+    key = (patient, content.category, content.author)
+    return {epoch for epoch in found if not is_key_erased(state, *key, epoch)}
 
 
 def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
@@ -161,11 +163,6 @@ def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
-
-
-def is_category_erased(state: DecodedState, owner: bytes, category: bytes) -> bool:
-    """Returns whether the category has been erased or its erasure is pending."""
-    return is_erased(scope_of(state, owner), category)
 
 
 def current_name(

@@ -45,7 +45,6 @@ from gateway.keys.rights import (
     current_names,
     has_epoch_ended,
     has_lapsed,
-    is_category_erased,
     is_opened_by,
     may_be_sealed_to_old_key,
     standing_readers,
@@ -56,6 +55,7 @@ from ledger import queries
 from ledger.actions import Action
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
+from ledger.records.scopes import is_key_erased, scope_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke, ProxyAppoint, ProxyRevoke
 from ledger.schema.custodians import ShareGrant
@@ -143,7 +143,7 @@ class KeyRotator(BlockConsumer):
                 continue
             patient = queries.principal(state, name.owner)
             key = None if patient is None else patient.key_for(self._chain.member)
-            if key is not None and not is_category_erased(state, name.owner, name.category):
+            if key is not None and not is_key_erased(state, *name.parts):
                 seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
         return found
@@ -194,7 +194,7 @@ class KeyRotator(BlockConsumer):
         return keys
 
     def _is_erased(self, name: CategoryName) -> bool:
-        return is_category_erased(decoded(self._chain.state), name.owner, name.category)
+        return scope_of(decoded(self._chain.state), name.owner).erased
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
         """Rotates those of the given category keys that are no longer safe for writing, or all of
@@ -223,7 +223,7 @@ class KeyRotator(BlockConsumer):
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
         """Returns (overdue rotations, key names of the latest epochs) for the category keys
-        `names`. With `force`, every unerased key of a patient counts as overdue."""
+        `names`. With `force`, every key of an unerased patient counts as overdue."""
         with self._chain.snapshot() as state:
             at_ms = self._chain.next_block_ms()
             current = _current(state, names)
@@ -231,7 +231,7 @@ class KeyRotator(BlockConsumer):
                 OverdueRotation(name, _recipients(state, name, self._chain, at_ms))
                 for name in current
                 if name.owner != self._chain.owner
-                and not is_category_erased(state, name.owner, name.category)
+                and not scope_of(state, name.owner).erased
                 and (
                     force
                     or has_epoch_ended(state, name, at_ms)

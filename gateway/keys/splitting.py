@@ -22,12 +22,13 @@ from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
-from gateway.keys.rights import PAGE, is_category_erased
+from gateway.keys.rights import PAGE
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
 from ledger.ids import OWNER_BYTES
 from ledger.records.custodians import delaying_pairs, have_one_holder
+from ledger.records.scopes import is_key_erased
 from ledger.schema.custodians import CUSTODIANS, KEY_SPLIT, KeySplit
 from ledger.schema.identity import PatientRegister
 from ledger.schema.record import CATEGORY, SHARES, CategoryOpen, CategoryRotate
@@ -221,7 +222,7 @@ class KeySplitter(BlockConsumer):
             is_covered = bool(wanted) and goal.custodians.covers(name)
             if is_covered and held == wanted:
                 continue
-            if not is_covered or is_category_erased(state, name.owner, name.category):
+            if not is_covered or is_key_erased(state, *name.parts):
                 if held:
                     unwanted.append(name)
             elif goal.is_usable:

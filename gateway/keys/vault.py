@@ -41,6 +41,7 @@ KEY_BYTES: Final = 2 * SECRET_BYTES
 PURPOSE_PREFIX: Final = b"for "
 """Added to the label from which a subkey of the vault key is derived for another component, so that
 the subkey never equals one of the keys that encrypt the database."""
+_BLANK: Final = bytes(32)
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -65,14 +66,14 @@ class Vault(Cursors):
             found = self._category_keys("tag = ?", self._key_tag(name))
         except DamagedRow:
             return None  # The keyring then replaces the row with the key on the chain.
-        return next((key for key in found if key.name == name), None)
+        return next((key for key in found if key.name == name and key.secret != _BLANK), None)
 
     def current_key(
         self, owner: bytes, candidates: Callable[[bytes], set[bytes]]
     ) -> CategoryKey | None:
         """Returns this organization's newest key for the general category of `owner`, or None. If
         the vault was rebuilt and no longer knows which category is the general one, it uses the
-        only one in `candidates(owner)` that can be."""
+        only one in `candidates(owner)` that can be. An erased key has a blank secret."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -140,7 +141,11 @@ class Vault(Cursors):
         if category is not None:
             sql, tags = f"{sql} AND category = ?", [*tags, self._tag(owner, category)]
         with self.database.writing() as rows:
-            rows.run(sql, tags)
+            flags = rows.all(f"{sql} RETURNING general", tags)
+            if category is not None and any(general for (general,) in flags):
+                # New care must go to the category that consents name, so a blank key marks it.
+                name = CategoryName(owner, category, self._author, 0)
+                self._store_key(rows, CategoryKey(name, _BLANK), general=True)
 
     def derive(self, purpose: bytes) -> bytes:
         """Derives a 32-byte subkey for `purpose` (at most 12 bytes). Does not block."""

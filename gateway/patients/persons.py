@@ -206,17 +206,12 @@ class Persons:
     def _term(self, text: str) -> bytes:
         return self._keys.tag("person", text)
 
-    def forget(
-        self, owner: bytes, category: bytes | None = None, record: bytes | None = None
-    ) -> None:
-        """Deletes the rows for `record`, for `category`, or for all of `owner` if neither
-        is given. Idempotent. Deleted rows stay on the disk until the caller purges the database."""
-        assert category is None or record is None, "pass a category or a record, not both"
+    def forget(self, owner: bytes, record: bytes | None = None) -> None:
+        """Deletes the rows for `record`, or for all of `owner` if that is None. Idempotent. Deleted
+        rows stay on the disk until the caller purges the database."""
         scope, tags = "owner = ?", [self._tag(owner)]
         if record is not None:
             scope, tags = "tag = ?", [self._tag(record)]
-        elif category is not None:
-            scope, tags = "owner = ? AND category = ?", [*tags, self._tag(owner, category)]
         with self._database.writing() as rows:
             for statement in (
                 "DELETE FROM person_term WHERE tag IN (SELECT tag FROM person WHERE {})",

@@ -286,6 +286,8 @@ class Permissions:
         if moved:
             # This earlier version was in a different category, which must permit the read too.
             basis = self._basis(Target(target.patient, content.category, target.author, None, None))
+        if version is not None and is_record_erased(self._state, record, entry):
+            raise Erased
         return ReadPlan(
             record, version, entry, target.author, content.category, basis, whole_group=moved
         )

@@ -12,7 +12,7 @@ from ledger import queries
 from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover, latest_emergencies
 from ledger.identity.links import person_of
 from ledger.ids import derived_categories, organization_owner
-from ledger.records.scopes import is_erased, scope_of
+from ledger.records.scopes import category_scope, scope_of
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
@@ -97,9 +97,9 @@ class PermittedPeriods:
         # Categories that no consent or emergency names share a decision, as do all other authors
         # that the same keys cover.
         alike: dict[tuple[bytes | None, bool, bool, tuple[bytes, ...]], list[GroupKey]] = {}
-        scope = scope_of(state, patient)
+        self._scope = scope_of(state, patient)
         for group in groups:
-            if not is_erased(scope, group.category):
+            if not self._scope.erased:
                 category = group.category if group.category in named else None
                 covered = keys_cover(state, Target(*group, None, None))
                 governors = person.governors(patient, at_ms, group.author)
@@ -115,8 +115,14 @@ class PermittedPeriods:
         read for the purpose of use `purpose`."""
         found: dict[GroupKey, Periods] = {}
         for groups in self._alike:
-            found |= dict.fromkeys(groups, self._periods(groups[0], purpose))
+            periods = self._periods(groups[0], purpose)
+            found |= {group: self._unerased(group, periods) for group in groups}
         return found
+
+    def _unerased(self, group: GroupKey, periods: Periods) -> Periods:
+        erased_ms = category_scope(self._scope, group.category).erased_ms
+        first_ms = erased_ms + 1 if erased_ms else 0
+        return tuple((max(start, first_ms), end) for start, end in periods if end > first_ms)
 
     def _periods(self, group: GroupKey, purpose: Purpose) -> Periods:
         periods: list[tuple[int, int]] = []

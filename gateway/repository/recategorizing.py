@@ -24,7 +24,6 @@ from ledger.access.decision import is_restricted, target_of
 from ledger.identity.links import person_of
 from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.records.legal_holds import is_held
-from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.record import RECORD
 from ledger.state import DecodedState, decoded
 
@@ -51,10 +50,6 @@ class StoredRecords:
         target = target_of(self.state, record)
         general = self.store.writer.general_category(self.state, owner_of(record))
         return None if target is None or target.category == general else target.category
-
-    def summary(self, owner: bytes) -> bytes | None:
-        category = emergency_summary(owner)
-        return None if is_erased(scope_of(self.state, owner), category) else category
 
     def is_organization(self, owner: bytes) -> bool:
         return queries.organization_of_owner(self.state, owner) is not None

@@ -28,7 +28,7 @@ from ledger.identity.key_changes import changed_ms
 from ledger.identity.links import person_of
 from ledger.identity.proxies import is_active
 from ledger.ids import access_id, owner_of
-from ledger.records.scopes import is_erased, scope_of
+from ledger.records.scopes import scope_of
 from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
 from ledger.state import DecodedState
 
@@ -143,7 +143,7 @@ class ReaderIntroducer:
             if (name := self._staff.name_of(actor)) is None:
                 continue
             readers = self._readers(state, patient)
-            if any(each.key for each in readers) and not is_erased(scope_of(state, patient), None):
+            if any(each.key for each in readers) and not scope_of(state, patient).erased:
                 yield _Introduction(access, name, readers)
 
     def _readers_since_ms(self, state: DecodedState, patient: bytes) -> int:

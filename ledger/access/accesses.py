@@ -80,7 +80,7 @@ def request_access(request: Request, action: AccessRequest) -> None:
     for purpose in action.purposes or ("TREAT",):
         check_purpose(request.principal, purpose, "purposes")
     check_registered(request.state, patient, "request")
-    check_open(request.state, patient, action.categories, "categories")
+    check_open(request.state, patient, "categories")
     check_end(request.block.timestamp_ms, action.valid_until_ms, "valid_until_ms")
     if ACCESS_REQUEST.get(request.state, action.request) is not None:
         raise Rejected("access.exists", "request")
@@ -445,7 +445,7 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     if access.organization != request.member:
         raise Rejected("reader.not_colleague", "access")
     patient = owner_of(action.access)
-    check_open(request.state, patient, (), "access")
+    check_open(request.state, patient, "access")
     # Any member can log a read of records that it never wrote, and could pass off text as a name.
     is_real = access.basis == "consent" or any(
         CATEGORY.get(request.state, patient, each.category, each.author) for each in access.contents

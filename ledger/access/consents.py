@@ -22,7 +22,7 @@ from ledger.identity.proxies import (
     require_patient,
 )
 from ledger.ids import OWNER_BYTES, counterparts, grantee_of, organization_owner, owner_of
-from ledger.records.scopes import check_open, end_epochs
+from ledger.records.scopes import check_open, end_epochs, is_key_erased
 from ledger.request import Request
 from ledger.schema.consent import (
     ACTIVE_CONSENTS,
@@ -53,7 +53,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
     mandate = require_patient(request, patient, "consent", action.categories, "consent")
     check_provisional_limit(request, patient, "consent")
-    check_open(request.state, patient, action.categories, "categories")
+    check_open(request.state, patient, "categories")
     organization = _organization_of(request.state, grantee)
     is_former = FORMER_MEMBER.get(request.state, organization) is not None
     if is_former and action.effect == "permit":
@@ -276,7 +276,8 @@ def _grant_key(
     if action.effect == "deny" or not is_covered:
         raise Rejected("consent.standing_not_covered", f"{field}.category")
     require_patient(request, patient, "consent", (key.category,), f"{field}.category")
-    check_open(request.state, patient, (key.category,), f"{field}.category")
+    if is_key_erased(request.state, patient, key.category, key.author, key.epoch):
+        raise Rejected("scope.erased", f"{field}.category")
     current = CATEGORY.get(request.state, patient, key.category, key.author)
     if current is None or key.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", f"{field}.epoch")

@@ -29,7 +29,7 @@ from ledger.ids import (
     restricted_category,
 )
 from ledger.queries import parameters_in
-from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.records.scopes import is_record_erased, scope_of
 from ledger.request import is_blocked
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -232,9 +232,10 @@ def blocking_reason(
     reason = reader_blocking_reason(state, actor, purpose)
     if reason is not None:
         return reason
-    if is_erased(scope_of(state, target.patient), target.category):
-        return "scope.erased"
-    if target.record is not None and is_record_erased(state, target.record):
+    if target.record is None:
+        if scope_of(state, target.patient).erased:
+            return "scope.erased"
+    elif is_record_erased(state, target.record):
         return "scope.erased"
     if actor.organization is None and _is_provisional(state, actor, target):
         return "identity.provisional"

@@ -56,7 +56,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     if not set(action.categories) <= {summary} and not rules.emergency_beyond_summary:
         raise Rejected("emergency.beyond_summary", "categories")
     categories = action.categories or (summary,)
-    check_open(request.state, patient, categories, "categories")
+    check_open(request.state, patient, "categories")
     if EMERGENCY.get(request.state, action.emergency) is not None:
         raise Rejected("emergency.exists", "emergency")
     # A jump in time makes reviews overdue at once, and afterward no emergency expires.

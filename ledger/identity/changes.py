@@ -115,8 +115,8 @@ def propose_join(request: Request, action: PatientJoin) -> None:
 def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
     """Raises `Rejected` unless `actor` may, at block time `at_ms`, join their hospital's id
     `patient` to `into`, the id on the same person's card."""
-    check_open(state, patient, (), "change")
-    check_open(state, into, (), "into")
+    check_open(state, patient, "change")
+    check_open(state, into, "into")
     persons.check_joinable(state, patient, into, at_ms)
     # Deciding for an unknown author leaves only permissions that no provisional key signed.
     categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))

@@ -26,7 +26,7 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
     for person, each, field in ((one, patient, "change"), (other, into, "into")):
         if person.survivor(each) != each:
             raise Rejected("patient.merged_already", field)
-    check_open(state, into, (), "into")
+    check_open(state, into, "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
     if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):

@@ -8,7 +8,7 @@ from ledger.access.consents import revoke_permissions
 from ledger.identity import key_changes, persons
 from ledger.identity.links import person_of
 from ledger.identity.proxies import check_registered, revoke_proxies
-from ledger.records.scopes import check_open
+from ledger.records.scopes import is_key_erased
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL, ValidKey
 from ledger.schema.identity_change import IdentityChangeEntry
@@ -79,7 +79,8 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
     member's owner id."""
     author = predecessor or request.author
     patient = action.patient
-    check_open(request.state, patient, (action.category,), "category")
+    if is_key_erased(request.state, patient, action.category, author, action.epoch):
+        raise Rejected("scope.erased", "category")
     current = CATEGORY.get(request.state, patient, action.category, author)
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")

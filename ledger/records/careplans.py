@@ -35,7 +35,7 @@ FIRST_VERSION: Final = 1
 def propose(request: Request, action: CarePlanPropose) -> None:
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
-    check_open(request.state, patient, (), "plan")
+    check_open(request.state, patient, "plan")
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     own_records = Target(patient, ANY_CATEGORY, request.author, None, request.block.timestamp_ms)
     if not may_change(request, request.sender, own_records):
@@ -79,7 +79,7 @@ def _current(request: Request, plan: bytes) -> CarePlanEntry:
     entry = CARE_PLAN.get(request.state, plan)
     if entry is None:
         raise Rejected("careplan.unknown", "plan")
-    check_open(request.state, owner_of(plan), (), "plan")
+    check_open(request.state, owner_of(plan), "plan")
     return as_of(request.state, entry, request.block.timestamp_ms)
 
 

@@ -12,7 +12,7 @@ from ledger.identity.rekeying import end_epochs_of
 from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.categories import authorize_grant
-from ledger.records.scopes import check_open, set_tombstone
+from ledger.records.scopes import is_key_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import TOMBSTONE, TombstoneEntry
 from ledger.schema.custodians import (
@@ -132,7 +132,8 @@ def _check_split(request: Request, action: KeySplit) -> None:
     if current is None or action.epoch > current.epoch:
         raise Rejected("key.unknown_epoch", "epoch")
     if action.split is not None:
-        check_open(state, patient, (action.category,), "category")
+        if is_key_erased(state, patient, action.category, action.author, action.epoch):
+            raise Rejected("scope.erased", "category")
         named = CUSTODIANS.get(state, request.member)
         if named is None or named.members != action.split.custodians:
             raise Rejected("custodians.changed", "split.shares")

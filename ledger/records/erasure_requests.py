@@ -23,7 +23,7 @@ from ledger.ids import RANDOM_BYTES, counterpart, derived_categories, organizati
 from ledger.notes import keep_note
 from ledger.records import legal_holds
 from ledger.records.erasure_scope import START
-from ledger.records.scopes import check_open, is_erased, is_record_erased, scope_of
+from ledger.records.scopes import check_open, is_record_erased, scope_of
 from ledger.request import Request
 from ledger.schema.care import (
     ERASURE,
@@ -136,7 +136,7 @@ def _parts(
         categories = dict(used or [(owner, named)])
     for patient, category in categories.items():
         records = tuple(each for each in whole.records if owner_of(each) == patient)
-        if (records or not whole.records) and not is_erased(scope_of(state, patient), category):
+        if (records or not whole.records) and not scope_of(state, patient).erased:
             part = whole.request if patient == owner else part_id(patient, whole.request)
             yield part, replace(whole, category=category, records=records)
 
@@ -194,7 +194,7 @@ def cancel(request: Request, action: ErasureCancel) -> None:
     # A note about an erased patient would never be erased, and a requester who has lost their
     # authority must not be able to send text to the patient.
     if action.note is not None:
-        check_open(state, patient, (), "note")
+        check_open(state, patient, "note")
         if request.principal.kind in PROXY_KINDS:
             raise Rejected("erasure.not_party", "note")
     ended = replace(entry, status=status, ended_ms=request.block.timestamp_ms, note=action.note)

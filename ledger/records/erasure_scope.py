@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from chain.codec import Codec
-from ledger.ids import owner_of
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.records.scopes import has_erased_key, is_key_erased
 from ledger.schema.care import ErasureEntry, Walk
 from ledger.schema.custodians import KEY_SPLIT, Split
 from ledger.schema.record import (
@@ -27,6 +28,8 @@ from ledger.state import EntryScanner
 
 START: Final = Walk(0, b"")
 _HASH_BYTES: Final = 32
+_EPOCH_BYTES: Final = 4
+_Entry = CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split
 
 
 class Found(NamedTuple):
@@ -36,7 +39,7 @@ class Found(NamedTuple):
     """
 
     walk: Walk
-    entry: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split
+    entry: _Entry
     hashes: tuple[bytes, ...]
 
 
@@ -52,7 +55,10 @@ def walk_scope(
     for place in range(walk.place, len(ranges)):
         prefix, codec = ranges[place]
         for key, found in state.scan(prefix, codec, after):
-            yield Found(Walk(place, key), found, _hashes_of(key, found, entry.category))
+            is_kept = not _is_covered(
+                state, owner_of(erasure), entry, key.removeprefix(prefix), found
+            )
+            yield Found(Walk(place, key), found, () if is_kept else _hashes_of(key, found))
         after = b""
 
 
@@ -76,16 +82,26 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
     return ranges
 
 
-def _hashes_of(
-    key: bytes,
-    found: CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split,
-    category: bytes | None,
-) -> tuple[bytes, ...]:
+def _is_covered(
+    state: EntryScanner, patient: bytes, entry: ErasureEntry, suffix: bytes, found: _Entry
+) -> bool:
+    """Returns True if the erasure `entry` covers `found`. In a category, it spares newer keys and
+    their records. For a key, `suffix` is the end of its state key, starting with the author."""
+    if (category := entry.category) is None:
+        return True
+    if isinstance(found, RecordEntry):
+        is_in_category = found.content is not None and found.content.category == category
+        is_begun = entry.status != "dividing"
+        return is_in_category and (not is_begun or has_erased_key(state, patient, found))
+    author, rest = suffix[:OWNER_BYTES], suffix[OWNER_BYTES:]
+    epoch = found.epoch if isinstance(found, CategoryEntry) else int.from_bytes(rest[:_EPOCH_BYTES])
+    return is_key_erased(state, patient, category, author, epoch)
+
+
+def _hashes_of(key: bytes, found: _Entry) -> tuple[bytes, ...]:
     match found:
         case RecordEntry(content=content):
-            if content is None or category not in {None, content.category}:
-                return ()
-            return (content.ciphertext,)
+            return () if content is None else (content.ciphertext,)
         case KeyGrantEntry():
             shares = tuple(each.sealed for each in found.shares)
             return shares if found.sealed is None else (found.sealed, *shares)

@@ -25,7 +25,7 @@ from ledger.records.erasure_requests import (
 )
 from ledger.records.erasure_scope import START, Found, walk_scope
 from ledger.records.legal_holds import holds_on, last_lifted_ms
-from ledger.records.scopes import check_open, close, is_record_erased, set_tombstone
+from ledger.records.scopes import check_open, close, finish_erasure, is_record_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import (
     ATTESTATION,
@@ -149,7 +149,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     """Starts an erasure by blocking reads and writes of the data that it covers."""
     if not entry.records:
         # Otherwise, this erasure could reopen a patient whom another one has erased.
-        check_open(request.state, owner_of(erasure), (), "erasure")
+        check_open(request.state, owner_of(erasure), "erasure")
         close(request, owner_of(erasure), entry.category, erased=True)
     for record in entry.records:
         if ERASED_RECORD.get(request.state, record) is None:
@@ -212,6 +212,8 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
         walk = found.walk
         if seen == STEP_ENTRIES_MAX or hashes - entry.hashes >= STEP_HASHES_MAX:
             return _advance(request, entry, "erasing", walk, hashes)
+    if entry.category is not None:
+        finish_erasure(request, owner_of(erasure), entry.category)
     return _advance(request, entry, "erased", walk, hashes)
 
 

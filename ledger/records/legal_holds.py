@@ -47,8 +47,7 @@ def place(request: Request, action: HoldPlace) -> None:
     scope = HeldScope(action.hold, action.category, author)
     if author is not None and not _is_author(request, scope):
         raise Rejected("hold.not_permitted", "hold")
-    categories = () if action.category is None else (action.category,)
-    check_open(request.state, patient, categories, "category")
+    check_open(request.state, patient, "category")
     if HOLD.get(request.state, action.hold) is not None:
         raise Rejected("hold.exists", "hold")
     listed = _holds_entry(request.state, patient)

@@ -1,26 +1,32 @@
-"""Tracks which epochs of a patient's category keys are current, and which categories are erased.
+"""Tracks which epochs of a patient's category keys are current, and which data is erased.
 
 Revoking a consent must retire the keys of all authors at once, with a bounded number of writes
 (invariant 4 of docs/ledger.md). It therefore writes a timestamp to one state entry for the patient,
-and only keys created after that time may encrypt new records. The same entry marks erased data.
+and only keys created after that time may encrypt new records. The same entry marks erased data:
+the erasure of a category covers the keys that existed at its approval, and all that they encrypt.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.identity.links import person_of
 from ledger.identity.rekeying import rekeyings
-from ledger.ids import are_built_in, counterparts
+from ledger.ids import are_built_in, counterparts, organization_owner, owner_of
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
 from ledger.schema.record import (
     EPOCH,
+    RECORD,
+    RECORD_VERSION,
     SCOPE,
     SCOPED_CATEGORIES_MAX,
     CategoryScope,
     EpochEntry,
+    RecordEntry,
     ScopeEntry,
 )
 from ledger.state import EntryReader
@@ -33,27 +39,51 @@ def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
-def is_erased(scope: ScopeEntry, category: bytes | None) -> bool:
-    """Returns True if the category, or all of the patient's data, is erased."""
-    if scope.erased:
-        return True
-    return category is not None and any(
-        each.erased for each in scope.categories if each.category == category
-    )
+def category_scope(scope: ScopeEntry, category: bytes) -> CategoryScope:
+    """Returns what the patient's entry `scope` says about `category` in particular."""
+    listed = (each for each in scope.categories if each.category == category)
+    return next(listed, None) or CategoryScope(category, 0, 0, 0)
 
 
-def check_open(state: EntryReader, patient: bytes, categories: Categories, field: str) -> None:
-    """Raises `Rejected` if all of the patient's data, or any of `categories`, is erased."""
-    scope = SCOPE.get(state, patient)
-    if scope is None:
-        return
-    if scope.erased or any(is_erased(scope, category) for category in categories):
+def check_open(state: EntryReader, patient: bytes, field: str) -> None:
+    """Raises `Rejected` if all of the patient's data is erased."""
+    if scope_of(state, patient).erased:
         raise Rejected("scope.erased", field)
 
 
-def is_record_erased(state: EntryReader, record: bytes) -> bool:
-    """Returns True if this record was erased individually."""
-    return ERASED_RECORD.get(state, record) is not None
+def is_key_erased(
+    state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int
+) -> bool:
+    """Returns True if an approved erasure of its category or owner covers this category key."""
+    scope = scope_of(state, owner)
+    erased_ms = category_scope(scope, category).erased_ms
+    if scope.erased or not erased_ms:
+        return scope.erased
+    opened = EPOCH.get(state, owner, category, author, epoch)
+    return opened is None or opened.opened_ms <= erased_ms
+
+
+def is_record_erased(state: EntryReader, record: bytes, version: RecordEntry | None = None) -> bool:
+    """Returns True if `record` was moved, or an approved erasure of the record, its category or its
+    owner covers it. An earlier `version` may also be erased alone, with its former category."""
+    scope = scope_of(state, owner_of(record))
+    if scope.erased or ERASED_RECORD.get(state, record) is not None:
+        return True
+    if not scope.categories:
+        return False
+    latest = RECORD.get(state, record)
+    if latest is not None and latest.retracted:
+        latest = RECORD_VERSION.get(state, record, latest.version - 1)
+    return any(has_erased_key(state, owner_of(record), it) for it in (latest, version) if it)
+
+
+def has_erased_key(state: EntryReader, owner: bytes, version: RecordEntry) -> bool:
+    """Returns True if the key that encrypts this `version` of a record of `owner` is erased."""
+    # The version's time does not tell, because a resealed version is older than its key.
+    if (content := version.content) is None:
+        return False
+    author = owner if version.organization is None else organization_owner(version.organization)
+    return is_key_erased(state, owner, content.category, author, content.epoch)
 
 
 def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> None:
@@ -64,12 +94,12 @@ def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> Non
 def check_fresh(
     state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
-    """Rejects a write if its category is erased, or if its key was retired by block time `at_ms`
-    because a consent was revoked, or an encryption key or the author's custodians changed."""
+    """Rejects a write if its owner is erased, or if its key was retired by block time `at_ms` by a
+    revocation, an erasure, or a change of an encryption key or of the author's custodians."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(author, at_ms)
     scope = state.read(SCOPE.key(owner), SCOPE)
     if scope is not None:
-        if is_erased(scope, category):
+        if scope.erased:
             raise Rejected("scope.erased", "category")
         fresh_after_ms = max(fresh_after_ms, revoked_ms(scope, category))
     if fresh_after_ms == 0:
@@ -82,8 +112,8 @@ def check_fresh(
 def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
     """Returns the block time at which the keys of `category` were last retired according to the
     patient's entry `scope`, or 0 if never."""
-    own = [each.fresh_after_ms for each in scope.categories if each.category == category]
-    return max([scope.fresh_after_ms, *own])
+    own = category_scope(scope, category)
+    return max(scope.fresh_after_ms, own.fresh_after_ms, own.erased_ms)
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
@@ -111,7 +141,7 @@ def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -
     if not categories:
         changed = ScopeEntry(now_ms, scope.erased, _only_erased(scope))
     else:
-        ended = [CategoryScope(each, now_ms, is_erased(scope, each)) for each in categories]
+        ended = [replace(category_scope(scope, each), fresh_after_ms=now_ms) for each in categories]
         changed = _with(scope, ended)
         if len(changed.categories) > SCOPED_CATEGORIES_MAX:
             # Too many to list individually. Ending all of the patient's epochs is always safe.
@@ -120,22 +150,32 @@ def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
-    """Marks `category` (None: all of the patient's data) as erased, which blocks reads and writes.
-    If `erased` is false, removes that mark."""
-    scope = scope_of(request.state, patient)
+    """Marks what `category` has now as erased, and retires its keys. If `category` is None, marks
+    all of the patient's data, which also blocks writes. If `erased` is false, removes the mark of
+    an unfinished erasure."""
+    scope, now_ms = scope_of(request.state, patient), request.block.timestamp_ms
     if category is None:
-        changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)
-    else:
-        before = [each for each in scope.categories if each.category == category]
-        fresh_after_ms = before[0].fresh_after_ms if before else 0
-        changed = _with(scope, [CategoryScope(category, fresh_after_ms, erased)])
-        if len(changed.categories) > SCOPED_CATEGORIES_MAX:
-            raise Rejected("erasure.too_many_categories", "erasure")
+        SCOPE.put(request.state, patient, entry=replace(scope, erased=erased))
+        return
+    own = category_scope(scope, category)
+    if erased and own.erased_ms != own.finished_ms:
+        raise Rejected("erasure.in_progress", "erasure")
+    erased_ms = now_ms if erased else own.finished_ms
+    changed = _with(scope, [replace(own, erased_ms=erased_ms)])
+    if len(changed.categories) > SCOPED_CATEGORIES_MAX:
+        raise Rejected("erasure.too_many_categories", "erasure")
     SCOPE.put(request.state, patient, entry=changed)
 
 
+def finish_erasure(request: Request, patient: bytes, category: bytes) -> None:
+    """Makes the running erasure of `category` permanent, so that another one can begin."""
+    scope = scope_of(request.state, patient)
+    own = category_scope(scope, category)
+    SCOPE.put(request.state, patient, entry=_with(scope, [replace(own, finished_ms=own.erased_ms)]))
+
+
 def _only_erased(scope: ScopeEntry) -> tuple[CategoryScope, ...]:
-    return tuple(each for each in scope.categories if each.erased)
+    return tuple(each for each in scope.categories if each.erased_ms)
 
 
 def _with(scope: ScopeEntry, changed: Sequence[CategoryScope]) -> ScopeEntry:

@@ -171,12 +171,17 @@ retires the keys of all categories, and the erasure of a further category is rej
 
 
 class CategoryScope(Record, frozen=True):
-    """The status of one category of a patient's data: whether it is `erased`, and which keys are
-    retired. Only a category key created after `fresh_after_ms` can encrypt new records."""
+    """Which keys of one category of a patient's data are retired or erased, by block time.
+
+    Only a key created after `fresh_after_ms` can encrypt new records. Keys created until
+    `erased_ms`, when the latest erasure was approved, are erased with all that they encrypt.
+    `finished_ms` is the `erased_ms` of the latest finished erasure. Both are 0 if there is none.
+    """
 
     category: CategoryId
     fresh_after_ms: Milliseconds
-    erased: bool
+    erased_ms: Milliseconds
+    finished_ms: Milliseconds
 
 
 class ScopeEntry(Record, frozen=True):

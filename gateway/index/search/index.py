@@ -231,14 +231,11 @@ class Index:
             self._delete(rows, known)
             rows.run("DELETE FROM history WHERE record = ?", (record,))
 
-    def remove_owner(self, rows: Rows, owner: bytes, category: bytes | None = None) -> None:
-        """Deletes all search index rows of an owner's records, optionally in one category only."""
-        found = rows.all(
-            "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
-        )
-        self.remove(rows, [record for record, its in found if category in {None, its}])
-        delete = "DELETE FROM stamped_group WHERE low = ? AND category = COALESCE(?, category)"
-        rows.run(delete, (owner, category))
+    def remove_owner(self, rows: Rows, owner: bytes) -> None:
+        """Deletes all search index rows of an owner's records."""
+        select = "SELECT record FROM resource WHERE record BETWEEN ? AND ?"
+        self.remove(rows, [record for (record,) in rows.all(select, records_of(owner))])
+        rows.run("DELETE FROM stamped_group WHERE low = ?", (owner,))
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
         """Moves the records of one owner, category and author to the permission group `grp`."""

@@ -29,7 +29,7 @@ from ledger import queries
 from ledger.access.decision import APP_PURPOSE
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import grantee_of, owner_of
-from ledger.records.scopes import is_erased, scope_of
+from ledger.records.scopes import scope_of
 from ledger.schema.consent import APPOINTMENT, CONSENT
 from node.api.auth.apps import OFFLINE_SCOPE, Approval
 from node.operator.directory import APPS_FILE
@@ -195,7 +195,7 @@ class Connections:
                 and (entry.effect, entry.data_period) == ("permit", None)
                 and APP_PURPOSE in entry.covered_purposes
                 and approval.key in queries.sender_keys(state, person, at_ms)
-                and not is_erased(scope_of(state, patient), None)
+                and not scope_of(state, patient).erased
                 and queries.is_active(state, grantee_of(consent), approval.term)
                 and grantee_of(consent) in self.apps.current()
             )

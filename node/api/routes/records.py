@@ -20,7 +20,7 @@ from ledger.access import patient_queries
 from ledger.access.decision import author_of
 from ledger.access.patient_queries import key_grant_cursor
 from ledger.ids import owner_of
-from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.records.scopes import is_record_erased
 from ledger.schema.record import CATEGORY, RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
@@ -72,12 +72,11 @@ async def list_records(call: Call) -> Page[RecordPreview]:
 
     def read(state: StateReader) -> Page[RecordPreview]:
         view = decoded(state)
-        scope = scope_of(view, owner)
         query = partial(RECORD.page, view, owner, after=call.arguments["after"])
         page = scan_page(query, limit, is_wanted if category or author else None)
         items = []
         for record, entry in page.items:
-            erased = is_erased(scope, _category_of(entry)) or is_record_erased(view, record)
+            erased = is_record_erased(view, record)
             writer = describe_principal(view, owner, entry.actor, entry.organization)
             items.append(RecordPreview(record, entry, erased, None, None, writer))
         return Page(tuple(items), page.next)

@@ -129,9 +129,7 @@ def test_forget_deletes_only_its_scope(vault: Vault) -> None:
     keys = all_rows(vault)
     persons(vault).forget(ANNA, record=store_patient(vault, "a|1", category=IMAGING))
     assert all_rows(vault) == keys
-    store_patient(vault, "a|1", category=IMAGING)
     vault.forget(ANNA, category=IMAGING)
-    persons(vault).forget(ANNA, category=IMAGING)
     assert all_rows(vault) == general
     for _ in range(2):
         vault.forget(ANNA)

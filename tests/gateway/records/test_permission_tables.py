@@ -372,7 +372,7 @@ def grounds(state: DictState) -> set[object]:
             found.add((name, entry.opened_ms, entry.ends_ms, entry.categories))
         elif name.startswith(b"scope/"):
             scope = SCOPE.decode(value)
-            found |= {(name, each.category) for each in scope.categories if each.erased}
+            found |= {(name, it.category, it.erased_ms) for it in scope.categories if it.erased_ms}
             found |= {name} if scope.erased else set()
         elif name.startswith(b"organization/"):
             found.add((name, ORGANIZATION.decode(value).role))

@@ -39,7 +39,6 @@ from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     IMAGING,
-    SUMMARY,
     access,
     appointment,
     case_of,
@@ -192,10 +191,9 @@ def test_erases_one_category_only(harness: Harness) -> None:
     assert decision(harness, "doctor-a", SCAN).why == "scope.erased"
     assert decision(harness, "doctor-a", RECORD).permit
     reopened = CategoryOpen(ANNA, IMAGING, digest("other seals"))
-    assert harness.submit("gateway-b", reopened).code == "scope.erased"
-    assert harness.submit("anna", grant(FOR_B, categories=[IMAGING])).code == "scope.erased"
+    assert harness.submit("gateway-b", reopened) == OK
     into = RecordPut(record_of("anna", "n"), IMAGING, 0, digest("n"), digest("k"))
-    assert harness.submit("gateway-a", into).code == "scope.erased"
+    assert harness.submit("gateway-a", into).code == "category.epoch_not_current"
     out_of = RecordAmend(SCAN, 2, GENERAL, 0, digest("moved"), digest("k"))
     assert harness.submit("gateway-a", out_of) == Result("scope.erased", "actions[0].record")
     assert harness.submit("anna", grant(FOR_B)) == OK
@@ -221,15 +219,26 @@ def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")) == OK
 
 
-def test_erased_emergency_summary_cannot_be_opened(harness: Harness) -> None:
-    harness.submit("gateway-a", opening(ANNA, SUMMARY))
-    harness.submit("doctor-b", emergency("crash"))
-    erase(harness, category=SUMMARY)
-    assert (
-        decision(harness, "doctor-b", everything(category=SUMMARY), "ETREAT").why == "scope.erased"
-    )
+def test_refused_second_erasure_of_a_category_leaves_the_first_in_force(harness: Harness) -> None:
+    many = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
+    harness.submit("gateway-a", *many)
+    harness.submit("anna", erasure(category=GENERAL), erasure("again", category=GENERAL))
+    again = ErasureApprove(case_of("anna", "again"))
+    assert harness.submit("admin-a", APPROVAL) == OK
+    assert harness.submit("admin-a", again).code == "erasure.in_progress"
     harness.pass_time(DAY_MS)
-    assert harness.submit("doctor-b", emergency("again")).code == "scope.erased"
+    last = max(record_of("anna", f"new {number}") for number in range(300))
+    young = RecordPut(last, GENERAL, 1, digest("young"), digest("k"))
+    assert harness.submit("gateway-a", rotation(1), young) == OK
+    while harness.submit("admin-a", APPROVAL).ok:
+        pass
+    harness.set_parameters(retention_ms=DAY_MS)
+    assert harness.submit("admin-a", again, again) == OK
+    assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
+    assert decision(harness, "doctor-a", last).permit
+    assert not any(
+        queries.is_erased(harness.state, digest(it)) for it in ("young", "seals of epoch 1")
+    )
 
 
 @pytest.mark.guarantee("C18")
@@ -313,12 +322,12 @@ def test_retention_found_in_a_later_step_reopens_the_scope(
     harness.submit("gateway-a", amendment(version, last, "young"))
     harness.submit("anna", erasure(category=category))
     assert harness.submit("admin-a", APPROVAL) == OK
-    assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
+    assert decision(harness, "doctor-a", last).why == "scope.erased"
     assert harness.submit("admin-a", APPROVAL) == OK
     entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("refused", 0)
-    assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")) == OK
+    assert decision(harness, "doctor-a", last).permit
     assert harness.submit("admin-a", APPROVAL).code == "erasure.not_pending"
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
 
@@ -437,7 +446,7 @@ def test_category_limit_still_allows_a_full_erasure(harness: Harness) -> None:
         0,
         False,
         tuple(
-            CategoryScope(number.to_bytes(16, "big"), 0, True)
+            CategoryScope(number.to_bytes(16, "big"), 1, 1, 1)
             for number in range(SCOPED_CATEGORIES_MAX)
         ),
     )

@@ -1,5 +1,6 @@
 """Model-based test of invariant 6 of docs/ledger.md: erasing held data, and using erased data."""
 
+from collections import Counter
 from dataclasses import dataclass, field
 
 import pytest
@@ -10,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from ledger.access import patient_queries as queries
 from ledger.execute import execute
 from ledger.schema.care import ErasureApprove, ErasureAttest, HoldLift
-from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
+from ledger.schema.record import CategoryOpen, CategoryRotate, RecordAmend, RecordPut
 from tests.ledger.consent_harness import (
     case_of,
     consent_of,
@@ -46,7 +47,7 @@ class Erasure:
     category: bytes | None
     record: bytes | None
     requested_ms: int
-    done: bool = False
+    done_ms: int = 0
     attested: set[str] = field(default_factory=set)
 
 
@@ -64,6 +65,7 @@ class Erasures(RuleBasedStateMachine):
         super().__init__()
         self.harness = Harness()
         self.count = 0
+        self.epochs = Counter[tuple[str, bytes]]()
         self.records: dict[bytes, Written] = {}
         self.erasures: dict[str, Erasure] = {}
         self.holds: dict[str, Held] = {}
@@ -84,20 +86,18 @@ class Erasures(RuleBasedStateMachine):
         self.count += 1
         return str(self.count)
 
-    def gone(self, patient: str, category: bytes | None) -> bool:
-        """Returns True if the scope is entirely within an erased one."""
+    def gone(self, patient: str) -> bool:
         return any(
-            each.done
-            and each.patient == patient
-            and each.record is None
-            and each.category in {None, category}
+            each.done_ms and (each.patient, each.category, each.record) == (patient, None, None)
             for each in self.erasures.values()
         )
 
     def record_gone(self, record: bytes) -> bool:
-        written = self.records[record]
-        alone = any(each.done and each.record == record for each in self.erasures.values())
-        return alone or self.gone(written.patient, written.category)
+        return self.records[record].hashes[0] in self.tombstoned()
+
+    def rotation(self, patient: str, category: bytes) -> CategoryRotate:
+        epoch = self.epochs[patient, category] + 1
+        return CategoryRotate(person(patient), category, epoch, digest(self.name()))
 
     def covered(self, erasure: Erasure) -> list[Written]:
         return [
@@ -106,13 +106,14 @@ class Erasures(RuleBasedStateMachine):
             if each.patient == erasure.patient
             and erasure.record in {None, record}
             and erasure.category in {None, each.category}
+            and not 0 < erasure.done_ms < each.at_ms
         ]
 
     def tombstoned(self) -> set[bytes]:
         return {
             each
             for erasure in self.erasures.values()
-            if erasure.done
+            if erasure.done_ms
             for written in self.covered(erasure)
             for each in written.hashes
         }
@@ -129,10 +130,12 @@ class Erasures(RuleBasedStateMachine):
     def put(self, patient: str, category: bytes) -> None:
         now, name = self.now, self.name()
         record = record_of(patient, name)
-        allowed = not self.gone(patient, category)
-        action = RecordPut(record, category, 0, digest(name), digest("k"))
-        assert self.harness.submit("gateway-a", action).ok == allowed
+        allowed = not self.gone(patient)
+        key = self.rotation(patient, category)
+        action = RecordPut(record, category, key.epoch, digest(name), digest("k"))
+        assert self.harness.submit("gateway-a", key, action).ok == allowed
         if allowed:
+            self.epochs[patient, category] += 1
             self.records[record] = Written(patient, category, [digest(name)], now)
 
     @precondition(lambda self: self.records)
@@ -142,7 +145,8 @@ class Erasures(RuleBasedStateMachine):
         record = data.draw(st.sampled_from(sorted(self.records)))
         written = self.records[record]
         version = len(written.hashes) + 1
-        action = RecordAmend(record, version, written.category, 0, digest(name), digest("k"))
+        epoch = self.epochs[written.patient, written.category]
+        action = RecordAmend(record, version, written.category, epoch, digest(name), digest("k"))
         allowed = not self.record_gone(record)
         assert self.harness.submit("gateway-a", action).ok == allowed
         if allowed:
@@ -175,7 +179,7 @@ class Erasures(RuleBasedStateMachine):
     def _ask(self, sender: str, patient: str, category: bytes | None, record: bytes | None) -> None:
         name = self.name()
         where = category if record is None else self.records[record].category
-        gone = self.gone(patient, where) if record is None else self.record_gone(record)
+        gone = self.gone(patient) if record is None else self.record_gone(record)
         allowed = sender == patient and not gone and not self.held(patient, where, wholly=True)
         action = erasure(name, patient, category, record)
         assert self.harness.submit(sender, action).ok == allowed
@@ -202,15 +206,15 @@ class Erasures(RuleBasedStateMachine):
         young = any(now < each.at_ms + RETENTION_MS for each in self.covered(wanted))
         allowed = (
             sender in DATA_CONTROLLERS
-            and not wanted.done
+            and not wanted.done_ms
             and not self.held(wanted.patient, where)
             and not young
-            and (wanted.record is not None or not self.gone(wanted.patient, None))
+            and (wanted.record is not None or not self.gone(wanted.patient))
         )
         steps = [ErasureApprove(case_of(wanted.patient, name))] * 2
         assert self.harness.submit(sender, *steps).ok == allowed
         if allowed:
-            wanted.done = True
+            wanted.done_ms = self.harness.timestamp_ms
 
     @rule(
         patient=st.sampled_from(PATIENTS),
@@ -231,14 +235,14 @@ class Erasures(RuleBasedStateMachine):
                 assert self.harness.submit("admin-r", HoldLift(case_of(patient, lifted))).ok
                 placed.lifted_ms = self.harness.timestamp_ms
             assert self.harness.submit("admin-a", *steps).ok
-            self.erasures[name].done = True
+            self.erasures[name].done_ms = self.harness.timestamp_ms
 
     @precondition(lambda self: self.erasures)
     @rule(data=st.data(), sender=st.sampled_from((*MEMBERS, "admin-r", "anna")))
     def attest(self, data: st.DataObject, sender: str) -> None:
         name = data.draw(st.sampled_from(sorted(self.erasures)))
         wanted, member = self.erasures[name], MEMBERS.get(sender)
-        allowed = wanted.done and member is not None and member not in wanted.attested
+        allowed = wanted.done_ms > 0 and member is not None and member not in wanted.attested
         action = ErasureAttest(case_of(wanted.patient, name))
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:
@@ -252,7 +256,7 @@ class Erasures(RuleBasedStateMachine):
     )
     def hold(self, sender: str, patient: str, category: bytes | None) -> None:
         name = self.name()
-        allowed = sender in DATA_CONTROLLERS and not self.gone(patient, category)
+        allowed = sender in DATA_CONTROLLERS and not self.gone(patient)
         assert self.harness.submit(sender, hold(name, patient, category)).ok == allowed
         if allowed:
             self.holds[name] = Held(patient, category)
@@ -272,7 +276,7 @@ class Erasures(RuleBasedStateMachine):
         categories = () if category is None else (category,)
         action = grant(consent, purposes=("HRESCH",), categories=categories)
         result = self.harness.submit(patient, action)
-        assert (result.code == "scope.erased") == self.gone(patient, category)
+        assert (result.code == "scope.erased") == self.gone(patient)
 
     @rule(blocks=st.integers(1, 8))
     def wait(self, blocks: int) -> None:
@@ -282,7 +286,7 @@ class Erasures(RuleBasedStateMachine):
     def only_erased_scopes_are_closed(self) -> None:
         for patient in PATIENTS:
             for category in CATEGORIES:
-                closed = self.gone(patient, category)
+                closed = self.gone(patient)
                 found = decision(self.harness, "doctor-a", everything(patient, category))
                 assert found.why == ("scope.erased" if closed else "author")
                 opened = CategoryOpen(person(patient), category, digest("other seals"))
@@ -308,7 +312,7 @@ class Erasures(RuleBasedStateMachine):
             assert {member for member, entry in found.items() if entry} == wanted.attested
             hashes = erased_hashes(self.harness.state, case)
             mine = {each for written in self.covered(wanted) for each in written.hashes}
-            assert mine <= set(hashes) if wanted.done else hashes == ()
+            assert mine <= set(hashes) if wanted.done_ms else hashes == ()
 
 
 TestErasures = pytest.mark.long(Erasures.TestCase)

@@ -13,8 +13,8 @@ from gateway.fhir.names import ACT_CODE, CATEGORY
 from gateway.plugin import category_rules_of
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.ids import derived_categories, emergency_summary, new_case_id, restricted_category
-from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
+from ledger.ids import derived_categories, new_case_id, restricted_category
+from ledger.schema.care import HoldLift, HoldPlace
 from ledger.state import decoded
 from node.operator.config import NodeConfig
 from node.operator.errors import InvalidSetting
@@ -203,19 +203,6 @@ def test_settings_become_rules_and_a_misspelled_type_stops_the_node() -> None:
     with pytest.raises(InvalidSetting) as caught:
         category_rules_of(NodeConfig(gateway_emergency_types=("AllergyIntolerence",)))
     assert "AllergyIntolerence" in caught.value.cause
-
-
-async def test_allergy_is_still_stored_after_the_patient_erased_the_summary(
-    harness: Harness,
-) -> None:
-    pseudonym, wallet, liz = await liz_of(harness)
-    assert categories(harness, *await write(harness, about("AllergyIntolerance", liz))) == [SUMMARY]
-    erasure = new_case_id(pseudonym, b"e" * 16, pseudonym)
-    await harness.submit(wallet, ErasureRequest(erasure, emergency_summary(pseudonym), ()))
-    harness.clock.now_s += 11 * 365 * 86_400
-    await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
-    harness.a.tokens.clear()
-    assert categories(harness, *await write(harness, about("AllergyIntolerance", liz))) == [GENERAL]
 
 
 async def test_every_emergency_result_carries_the_same_warning(harness: Harness) -> None:

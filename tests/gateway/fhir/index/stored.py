@@ -43,9 +43,9 @@ class Stored:
         with self.database.writing() as rows:
             self.index.remove(rows, [record])
 
-    def remove_owner(self, owner: bytes, category: bytes | None = None) -> None:
+    def remove_owner(self, owner: bytes) -> None:
         with self.database.writing() as rows:
-            self.index.remove_owner(rows, owner, category)
+            self.index.remove_owner(rows, owner)
 
     def version(self, record: bytes) -> int | None:
         with self.database.reading() as rows:

@@ -325,8 +325,7 @@ def test_removed_records_leave_no_trace(database: Database) -> None:
             used.remove(record)
         assert (used.sizes(), _all_answers(used, asked, EVERYTHING)) == expected
         used.remove_owner(LIZ)
-        used.remove_owner(BOB, GENERAL)
-        used.remove_owner(BOB, SENSITIVE)
+        used.remove_owner(BOB)
         used.remove_owner(HOSPITAL_A)
         assert not any(used.sizes().values())
 
