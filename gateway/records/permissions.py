@@ -20,14 +20,14 @@ from ledger.access.decision import (
     Target,
     author_of,
     blocking_reason,
-    covers_category,
     is_restricted,
+    reaches_category,
     reader_blocking_reason,
     target_of,
 )
 from ledger.access.task_queries import identity_changes
 from ledger.identity.links import person_of
-from ledger.ids import counterpart, counterparts, organization_owner, owner_of, restricted_category
+from ledger.ids import counterparts, organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -449,12 +449,11 @@ class Permissions:
             return True
         entry = CONSENT.get(self._state, self._requester.consent)
         card = owner_of(self._requester.consent)
-        category = counterpart(target.category, target.patient, card)
         return (
             entry is not None
             and entry.is_active(self._at_ms)
             and self.may_ask_about(target.patient, target.author)
-            and covers_category(entry.effect, entry.categories, card, category)
+            and reaches_category(entry, card, target.patient, target.category)
         )
 
     def _denial(self, target: Target) -> Decision | None:

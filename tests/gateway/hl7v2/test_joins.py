@@ -79,9 +79,11 @@ async def test_feed_continues_while_a_separation_is_interrupted(
         for path in ("/Encounter", f"/Patient/{proposed['other']}/$everything?_type=Encounter"):
             visits = (await harness.a.get(path, who="service")).resources
             assert [each["meta"]["versionId"] for each in visits] in (["3"], [])
-        await ward.accept(adt("A08", 4, pid(), "V1", ALLERGY), oru(5, pid(), "O1", K="later"))
+        await ward.accept(
+            adt("A08", 4, pid(), "V1", ALLERGY, ward="ICU"), oru(5, pid(), "O1", K="later")
+        )
         await ward.restart()
-        await async_until(lambda: not harness.a.gateway.failures.document()["count"])
+        await async_until(lambda: stored["person"] not in {it[:16] for it in ward.versions()})
         for _ in range(2):
             await harness.settled()
         assert [each[:16].hex() for each in ward.versions()] == [proposed["other"]] * 5
