@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeAlias
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain, NoQuorum
+from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Denied, Unavailable
 from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
@@ -31,7 +32,7 @@ from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
 from gateway.patients.persons import Persons
 from gateway.records.permissions import Requester
-from gateway.records.reading import WHOLE_BYTES_MAX, AuditedReader, Opened
+from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
 from ledger import queries
 from ledger.access.decision import Actor
