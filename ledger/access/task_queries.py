@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 from chain.codec import Record
 from chain.types import Unsigned
 from ledger.authority import OUTSIDERS, organization_of, reviewer_of, treats_patients
-from ledger.identity.persons import joined_to, same_person
 from ledger.ids import TIME_BYTES, logged_ms, organization_owner
 from ledger.queries import former_members, predecessors
 from ledger.schema.care import (
@@ -160,22 +159,6 @@ def identity_changes(
     cursors = _cursors(view, CHANGE_HISTORY, [owner], max(after, time_bytes(from_ms)))
     found = islice(_indexed(view, cursors, IDENTITY_CHANGE), limit)
     return tuple(takewhile(lambda each: until_ms is None or each[0] < time_bytes(until_ms), found))
-
-
-def joined_from(state: DecodedState, card: bytes) -> set[bytes]:
-    """Returns the patient ids whose records are moved, by a join, to the patient id `card`.
-
-    The state has no links from `card` back to those ids, so this searches the identity changes.
-    """
-    changes = _indexed(state, _cursors(state, CHANGE_HISTORY, [card], b""), IDENTITY_CHANGE)
-    joined = {entry.patients[0] for _, _, entry in changes if entry.kind == "join"}
-    return {one for it in joined if joined_to(state, it) == card for one in same_person(state, it)}
-
-
-def aliases_of(state: DecodedState, patient: bytes) -> set[bytes]:
-    """Returns `patient` and every id that was merged with or joined to them."""
-    merged = same_person(state, patient)
-    return {*merged, *(one for each in merged for one in joined_from(state, each))}
 
 
 def identity_changes_open(

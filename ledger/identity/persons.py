@@ -188,20 +188,6 @@ def _new_link(
     return PatientLink(other, kind, hospital, change, now_ms, now_ms, settled_ms)
 
 
-def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    return person_of(state, patient).join(patient)
-
-
-def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
-    link = join_of(state, patient)
-    return None if link is None else link.other
-
-
-def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
-    person = person_of(state, patient)
-    return tuple(person.links(patient, "replaced-by", "replaces", "separated", "joined"))
-
-
 def survivor(state: EntryReader, patient: bytes) -> bytes:
     """Returns the id that `patient` was merged into, or `patient` itself."""
     return person_of(state, patient).survivor(patient)
