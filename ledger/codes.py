@@ -476,7 +476,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "If that was a mistake, merge these two patients directly.",
         ),
         "patient.too_many_links": Explanation(
-            "A patient can be linked to at most 16 other patients.",
+            "A person can have at most 17 ids, of which 12 can be joined to a card, and an id can "
+            "have at most 16 links.",
             "Check whether the existing links are correct.",
         ),
         "patient.unknown": Explanation(

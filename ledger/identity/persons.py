@@ -191,7 +191,3 @@ def _new_link(
 def survivor(state: EntryReader, patient: bytes) -> bytes:
     """Returns the id that `patient` was merged into, or `patient` itself."""
     return person_of(state, patient).survivor(patient)
-
-
-def same_person(state: EntryReader, patient: bytes) -> tuple[bytes, ...]:
-    return person_of(state, patient).merged(patient)

@@ -45,7 +45,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "identity.not_due": Explanation(
             "The identity change is not approved yet, or the waiting period in which the patient "
             "can object has not ended.",
-            "Wait. The hospital's gateway completes an approved change automatically.",
+            "Wait. The hospital's gateway completes an approved change automatically. For a join, "
+            "ask the patient to agree with each of their cards.",
         ),
         "identity.not_hospital": Explanation(
             "Only an administrator, clinician or gateway of the hospital that registered the "

@@ -49,6 +49,7 @@ AUTHOR, READER = organization_owner(HOME), f"{CLINIC} 1"
 DUPLICATES: Final = [f"duplicate {each}" for each in range(LINKS_MAX)]
 OTHERS: Final = [f"other {each}" for each in range(Parameters().emergencies_max - 1)]
 CATEGORIES: Final = [GENERAL, *(person(f"{each}") for each in range(ACCESSED_RECORDS_MAX - 1))]
+CATEGORIES[-2] = build.SUMMARY  # The only category that the duplicates' denials do not cover.
 RECORDS: Final = [record_of("anna", each.hex()) for each in CATEGORIES]
 SCOPE: Final = CATEGORIES[:CATEGORIES_MAX]
 PERMIT: Final = new_consent_id(ANNA, organization_owner(CLINIC), bytes(16))

@@ -13,7 +13,7 @@ from typing import Final
 from ledger import queries
 from ledger.access.care_relationships import may_know_of
 from ledger.authority import organization_of
-from ledger.identity.persons import same_person
+from ledger.identity.links import person_of
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
@@ -129,7 +129,7 @@ async def confirm_appointment(call: Call, patient: bytes) -> None:
     Patients need no quorum to see their own records, including those under merged pseudonyms.
     """
     caller = call.authenticated.principal
-    own = await read_state(call, lambda state: same_person(decoded(state), caller))
+    own = await read_state(call, lambda state: person_of(decoded(state), caller).merged(caller))
     if patient not in own and not await is_current(call.backend.confirm_current):
         cause = "this node cannot reach enough validators to confirm the proxy's appointment"
         raise Busy("quorum.out_of_reach", cause)

@@ -21,7 +21,6 @@ from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.links import person_of
-from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of
 from ledger.records import careplans
 from ledger.records.erasure_requests import home_of, obstacle_of
@@ -196,7 +195,7 @@ async def get_identity(call: Call) -> IdentityStatus:
     def read(state: StateSnapshot) -> IdentityStatus:
         view = decoded(state)
         changed_ms = key_changes.changed_ms(view, owner) or None
-        return IdentityStatus(changed_ms, same_person(view, owner))
+        return IdentityStatus(changed_ms, person_of(view, owner).merged(owner))
 
     return await read_state(call, read)
 
