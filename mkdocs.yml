@@ -49,6 +49,7 @@ nav:
       - Patients and staff: [web-app.md]
   - Concepts:
       - privacy.md
+      - erasure.md
       - compliance.md
       - security.md
       - guarantees.md

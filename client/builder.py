@@ -292,6 +292,13 @@ class TransactionBuilder:
         self._actions.append(PatientRegister(patient, key.name.category, seals))
         return self._with_shares(key)
 
+    def identify_patient(self, record: bytes) -> None:
+        """Names `record` as the one that says who its patient is, if this transaction registers
+        them."""
+        for position, action in enumerate(self._actions):
+            if isinstance(action, PatientRegister) and record.startswith(action.patient):
+                self._actions[position] = replace(action, identity=record)
+
     def reseal_key(
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:

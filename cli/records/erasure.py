@@ -233,7 +233,7 @@ def _remainder(document: dict[str, Any]) -> str:
 
 def _part_status(part: dict[str, Any]) -> str:
     if part["status"] == "divided":
-        return "keeps what was written after the request"
+        return "keeps the Patient resource and what was written after the request"
     rejected = f" ({part['rejected']})" if part["rejected"] else ""
     return _OBSTACLES.get(part["obstacle"], f"{part['status']}{rejected}")
 

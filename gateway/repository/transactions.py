@@ -629,6 +629,8 @@ def _add(draft: Draft, change: _Change) -> None:
         case "create":
             assert change.destination is not None
             draft.put(change.destination, change.content, change.record)
+            if change.step.type == "Patient":
+                draft.builder.identify_patient(change.record)
         case "update":
             assert change.destination is not None
             draft.amend(change.destination, change.record, change.version, change.content)

@@ -24,7 +24,9 @@ def register(request: Request, action: PatientRegister) -> None:
     if not treats_patients(request.state, request.member):
         raise Rejected("patient.not_registrar", "patient")
     check_new(request.state, action.patient, "patient")
-    entry = PrincipalEntry(request.principal.organization, "patient", (), None)
+    entry = PrincipalEntry(
+        request.principal.organization, "patient", (), None, identity=action.identity
+    )
     request.registered = action.patient
     PRINCIPAL.put(request.state, action.patient, entry=entry)
     key = CATEGORY.key(action.patient, action.category, request.author)

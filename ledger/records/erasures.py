@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.decision import target_of
 from ledger.authority import PRIVACY_OFFICER_KINDS, is_data_controller, organization_of
+from ledger.identity.proxies import check_registered
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import (
     NOT_BEGUN,
@@ -97,12 +98,14 @@ def _start_dividing(request: Request, entry: ErasureEntry) -> ErasureEntry:
 
 def _divide(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Moves the next batch of records that need not be kept to a new part, and returns the updated
-    `entry`. The keys and the patient id stay, because the other records need them."""
+    `entry`. The keys and the patient's identity stay, because the other records need them."""
     state, patient = request.state, owner_of(part)
     holds, free, cost = holds_on(state, patient), [], 0
+    identity = None if entry.records else check_registered(state, patient, "erasure").identity
     for found in walk_scope(state, part, entry, entry.walk):
         cost += 1
-        if (record := _record_in_scope(request, entry, found)) is not None:
+        record = _record_in_scope(request, entry, found)
+        if record is not None and record != identity:
             assert isinstance(found.entry, RecordEntry)
             cost += found.entry.version
             if not _is_later_care(entry, found) and not is_record_held(state, holds, record):

@@ -2,6 +2,7 @@
 
 from playwright.sync_api import Page, expect
 
+from client.wallets.wallet import recipient
 from ledger.schema.person import PatientMerge
 from tests.web.checks import check
 from tests.web.harness import Consortium, Devices
@@ -42,9 +43,25 @@ def test_record_is_erased_only_with_its_merged_duplicate(
     check(page)
     approve_erasure(todo, duplicate.id)
     shows(page, ERASED)
-    for each in (patient, duplicate):
-        records = each.run_about("hospital-a", "record", "list")["records"]
-        assert {record["erased"] for record in records} == {True}
+    (request,) = patient.do("erasure", "list")["erasures"]
+    erased = {part["patient"] for part in request["parts"] if part["hashes"]}
+    assert erased == {patient.id, duplicate.id}
+
+
+def test_two_people_erase_a_patient_without_keys(consortium: Consortium, devices: Devices) -> None:
+    other = Patient(consortium, devices)
+    builder = other.builder("hospital-a")
+    pseudonym = builder.new_id()
+    builder.register_without_keys(pseudonym, recipient(builder.sender))
+    other.commit(builder)
+    page = devices.open(ADMINISTRATOR, "privacy/todo", "hospital-a")
+    page.get_by_text("Erase a patient who has no card").click()
+    for code, answer in ((other.id, "This person has a card"), (pseudonym.hex(), "is recorded")):
+        page.get_by_label("Pseudonym of the record to erase").fill(code)
+        press(page, "Request the erasure")
+        shows(page, answer)
+    officer = consortium.new_staff("auditor", "hospital-a")
+    approve_erasure(devices.open(officer, "privacy/todo", "hospital-a"), pseudonym.hex())
 
 
 def test_request_is_withdrawn_declined_and_partly_held(

@@ -20,6 +20,7 @@ from ledger.access.patient_queries import emergency, in_surge, is_flagged
 from ledger.actions import Action, decode_action, kind_of
 from ledger.ids import access_id, owner_of
 from ledger.queries import organization_of_owner, principal
+from ledger.records.erasure_requests import load_part
 from ledger.schema.care import (
     CarePlanPropose,
     CarePlanRevise,
@@ -215,6 +216,10 @@ def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):
         subject = _subject_of(action, timestamp_ms)
+        if isinstance(action, ErasureApprove | ErasureAttest | ErasureCancel):
+            request = load_part(decoded(state), subject).request
+            if owner_of(request) != owner_of(subject):
+                return subject, request
         # An erasure can be about an organization's own records.
         return () if organization_of_owner(state, owner_of(subject)) else (subject,)
     change = IDENTITY_CHANGE.get(decoded(state), action.change)
