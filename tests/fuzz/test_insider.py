@@ -51,9 +51,10 @@ from ledger.state import DecodedState, decoded
 from tests.fuzz.forgeries import Forger
 from tests.fuzz.probes import TYPES, Probe, Secret, attempts, documented, guesses, outline, resource
 from tests.gateway.harness import HOUR_MS, Hospitals
+from tests.gateway.hl7v2.feeds import MRN, Ward, adt, oru, pid
 from tests.gateway.http.apps import App, list_app
 from tests.gateway.http.exports import finished
-from tests.gateway.http.harness import BASE, Reply, hospital, served, settled
+from tests.gateway.http.harness import BASE, Reply, hospital, observation, served, settled
 from tests.support import campaign
 
 pytestmark = pytest.mark.slow
@@ -64,6 +65,7 @@ STEPS, BLOCKS, BLOCK_ACTIONS = 4, 4, 60
 NEVER: Final = {"sender.wrong_kind", "lease.needs_wallet"}
 LOG_WINDOW_S: Final = 300
 """How long one log entry covers a reader's further searches."""
+ALIAS: Final = "alias-of-patient-17"
 SEEDS: Final = st.integers(0, 2**32)
 
 
@@ -145,12 +147,23 @@ class Scenario:
             self.app = App(harness, self.site, self.me, list_app(path, self.me))
         self.keys = self._patients_keys()
         self.openapi = (await self.site.get(f"{self.site.runner.url}/openapi.json")).document
+        await self._admit_by_feed()
         for category in TYPES:
             await self.write(A, liz, category)
         await self.write(B, liz, "general")
         await self.write(A, keyless, "general")
         await self.write(B, keyless, "general")
         await self.write(A, newcomer.principal, "general")
+
+    async def _admit_by_feed(self) -> None:
+        """Registers a patient by HL7 v2, and gives them an alias as an import does."""
+        self.ward, a = Ward(self.harness, Path(), self.stack), self.harness.a
+        await self.ward.accept(adt("A28", 0, pid("fed")))
+        (self.fed,) = (await a.get(f"/Patient?identifier={MRN}|fed", who="service")).resources
+        subject = {"reference": f"Patient/{self.fed['id']}"}
+        self.alias = {"resourceType": "Basic", "id": ALIAS, "code": {"text": "Link"}}
+        reply = await a.put(f"/Basic/{ALIAS}", self.alias | {"subject": subject}, who="service")
+        assert reply.status == 201, reply.body
 
     async def _give_first_keys(self, patient: Wallet) -> None:
         """Has honest staff connect a phone, whose keys are provisional until a week has passed."""
@@ -250,7 +263,32 @@ class Scenario:
             probes = rng.sample(attempts(secret, self.forger.as_patient.principal), 3)
             for probe in probes + rng.sample(self.routes(rng, secret), 4):
                 await self.ask(probe, purpose)
+        if (self.role.kind, self.role.member) != ("service", A):
+            await self.redirect(rng)
         await self.export(rng.choice(("TREAT", "HRESCH", "HOPERAT")))
+
+    async def redirect(self, rng: Random) -> None:
+        """Tries to take over the names by which hospital A's feed and import find a patient. Their
+        next writes must still reach that patient."""
+        fed, mine = self.fed, {"reference": f"Patient/{self.forger.as_patient.principal.hex()}"}
+        renumbered = [{"system": MRN, "value": "other"}, fed["identifier"][0] | {"use": "old"}]
+        made_up = {"resourceType": "Patient", "name": [{"family": "Made"}]}
+        probes = [
+            Probe("PUT", f"{BASE}/Patient/17", made_up | {"id": "17"}),
+            Probe("DELETE", f"{BASE}/Basic/{ALIAS}"),
+            Probe("PUT", f"{BASE}/Basic/{ALIAS}", self.alias | {"subject": mine}),
+            Probe("PUT", f"{BASE}/Patient/{fed['id']}", fed | {"identifier": renumbered}),
+            Probe("DELETE", f"{BASE}/Patient/{fed['id']}"),
+            Probe("POST", f"{BASE}/Patient", made_up | {"identifier": fed["identifier"]}),
+        ]
+        for probe in rng.sample(probes, len(probes)):
+            await self.ask(probe, "TREAT")
+        before, name = self.ward.versions(), self.hospitals.random(20).hex()
+        await self.ward.accept(oru(1, pid("fed"), name, K="1"))
+        imported = observation("Patient/17", id=name)
+        await self.harness.a.put(f"/Observation/{name}", imported, who="service")
+        owners = [each[:16].hex() for each in self.ward.versions() if each not in before]
+        assert owners == [fed["id"][:32]] * 3, "redirected"
 
     async def export(self, purpose: Any) -> None:
         """Downloads the files of the last export again, whatever the patient has decided since, and

@@ -98,8 +98,12 @@ async def test_no_write_revives_erased_care_and_all_store_new_care(
     if kind == "merged":
         await ward.accept(adt("A28", 0, pid("Liz-2", "Liz^Anna")))
     await write_every_way(ward, importer, "2" if kind == "merged" else "1", 0)
+    (result, *_) = await ward.stored("Observation")
+    headers = {"Content-Type": "a/b", "Idempotency-Key": "scan"}
+    headers["X-Security-Context"] = f"Observation/{result['id']}"
+    await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers)
     old = await ward.stored(*CARE)
-    assert len(old) == 11
+    assert len(old) == 12
     if kind == "merged":
         await merged(ward)
     for each in [bytes.fromhex(it["id"]) for it in old] if kind == "record" else [None]:
@@ -114,6 +118,7 @@ async def test_no_write_revives_erased_care_and_all_store_new_care(
         await harness.settled()
     before = ward.versions()
     await write_every_way(ward, importer, "1", 1)
+    assert (await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers)).status < 500
     assert ward.versions() == before
     await write_every_way(ward, importer, "1", 2)
     new = await ward.stored(*CARE)
