@@ -6,6 +6,7 @@ person. Of an erased name, only a keyed hash and the day remain, in the database
 """
 
 import hmac
+import logging
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from functools import partial
@@ -17,6 +18,7 @@ from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.core.marks import Marks
 from gateway.database import Primary
+from gateway.database.errors import DamagedRow
 from gateway.fhir.demographics import Demographics, issued_by
 from gateway.fhir.identity import PATIENT_ALIAS
 from gateway.fhir.names import KEY_SYSTEM, PARENT
@@ -47,6 +49,7 @@ SCHEMA: Final = Primary(
 )
 RESULTS: Final = frozenset({"Observation", "DiagnosticReport"})
 """The types whose identifier may be used again for a later collection, as monitors do."""
+_LOG: Final = logging.getLogger("medlock.gateway")
 _ROW: Final = Struct(f">{SUFFIX_BYTES}sIH")
 ClientId = tuple[str, str]
 """A resource type and a client-assigned id."""
@@ -110,7 +113,7 @@ def is_erased_record(state: DecodedState, record: bytes) -> bool:
     is deleted when a record moves to another pseudonym does not count as erased."""
     if tombstone := ERASED_RECORD.get(state, record):
         return patient_queries.erasure(state, tombstone.erasure) is not None
-    return is_record_erased(state, record) or scope_of(state, owner_of(record)).erased
+    return is_record_erased(state, record)
 
 
 class OutsideNames(BlockConsumer):
@@ -212,10 +215,12 @@ class OutsideNames(BlockConsumer):
                 for each in self._own_records(state, owner)
                 if is_erased_record(state, each)
             }
-            is_patient = queries.organization_of_owner(state, owner) is None
-            hidden = (
-                dict(self._names_in_content(state, owner, erased)) if erased and is_patient else {}
-            )
+            hidden: dict[bytes, Extent] = {}
+            if erased and queries.organization_of_owner(state, owner) is None:
+                try:
+                    hidden.update(self._names_in_content(state, owner, erased))
+                except DamagedRow:  # It cannot be rebuilt, and the erasure must still delete it.
+                    _LOG.error("a row is damaged, so a feed may bring back some erased records")
         self._store([(it[-SUFFIX_BYTES:], day, erased[it]) for it in erased], is_on_chain=True)
         self._store([(it, day, hidden[it]) for it in hidden], is_on_chain=False)
 

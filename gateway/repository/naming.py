@@ -92,12 +92,16 @@ def check_not_erased(context: Context, state: DecodedState, steps: Sequence[Step
         is_relevant = step.action == "create" or step.type == "Patient"
         if is_relevant and step.entry.resource and (record := to_record(step.id or "")):
             by_patient[owner_of(record)].append(step)
-    _reject_erased(
-        each
-        for patient, own in by_patient.items()
-        if queries.organization_of_owner(state, patient) is None
-        for each in _erased_entries(context, state, patient, own)
-    )
+    patients = [it for it in by_patient if queries.organization_of_owner(state, it) is None]
+    # Staff's writes without a name need no query. The others share one database transaction.
+    if context.caller.is_service or any(map(_is_named, steps)):
+        with context.store.vault.database.reading():
+            found = [_erased_entries(context, state, it, by_patient[it]) for it in patients]
+        _reject_erased(each for entries in found for each in entries)
+
+
+def _is_named(step: Step) -> bool:
+    return step.type == "Patient" or bool(step.resource and identifiers_of(step.resource))
 
 
 def _erased_entries(
@@ -111,8 +115,6 @@ def _erased_entries(
         it.index for it in ids.values()
     }
     new = {index: each.resource or {} for index, each in entries.items() if index not in naming}
-    if not (is_service or naming or any(map(identifiers_of, new.values()))):
-        return []
     erased_ids = [each for name in ids for each in _erasures_of_patient_id(store, name)]
     care = ErasedCare(store, patient, [entries[it].resource or {} for it in naming], erased_ids)
     is_unknown = queries.principal(state, patient) is None
@@ -175,7 +177,7 @@ def _changes_service_name(
     if step.action == "create":
         ids = new_ids([step.entry])
         return bool(keys) or any(patient_ids(it) or _IMPORTED.fullmatch(it[1]) for it in ids)
-    stored = store.record_index.entries([record]).get(record)
+    stored = None if step.type == "Patient" else store.record_index.entries([record]).get(record)
     if stored is None:
         return bool(keys)
     if stored.type == "Basic":  # Its id is hashed, so any that a service created may be an alias.

@@ -24,7 +24,7 @@ async def report(ward: Ward, _: str) -> None:
     await ward.accept(oru(2, pid(), "O2", K="4", NA="140"))
 
 
-@pytest.mark.parametrize(("write", "trips", "transactions"), [(create, 5, 3), (report, 10, 8)])
+@pytest.mark.parametrize(("write", "trips", "transactions"), [(create, 5, 3), (report, 10, 9)])
 async def test_cost_of_a_write_for_a_known_patient(
     hospitals: Hospitals,
     tmp_path: Path,

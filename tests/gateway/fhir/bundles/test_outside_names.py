@@ -14,6 +14,7 @@ from cli.importing import sending
 from gateway.hl7v2.resources import RESTRICTED
 from ledger.access.task_queries import identity_changes_open
 from ledger.ids import restricted_category
+from ledger.schema.care import ERASURE, ErasureApprove
 from tests.cli.member_commands import settings
 from tests.gateway.fhir.bundles.test_import import Importer, importer
 from tests.gateway.fhir.http.test_client_ids import puts
@@ -91,6 +92,7 @@ async def write_every_way(ward: Ward, importer: Importer, number: str, run: int)
 async def test_no_write_revives_erased_care_and_all_store_new_care(
     ward: Ward, importer: Importer, tmp_path: Path, kind: str, database: str
 ) -> None:
+    ward.harness.clock.follow_real_time()  # As the import will, which would expire the tokens.
     harness, liz = ward.harness, (await register(ward))[:16]
     folder, backup = tmp_path / harness.a.member, tmp_path / "backup"
     if database == "restored":
@@ -101,7 +103,8 @@ async def test_no_write_revives_erased_care_and_all_store_new_care(
     (result, *_) = await ward.stored("Observation")
     headers = {"Content-Type": "a/b", "Idempotency-Key": "scan"}
     headers["X-Security-Context"] = f"Observation/{result['id']}"
-    await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers)
+    uploaded = await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers, who="service")
+    assert uploaded.status == 201
     old = await ward.stored(*CARE)
     assert len(old) == 12
     if kind == "merged":
@@ -111,6 +114,10 @@ async def test_no_write_revives_erased_care_and_all_store_new_care(
             harness, liz, each, category=restricted_category(liz) if kind == "category" else None
         )
     await harness.settled()
+    # A duplicate's part comes last, when the gateway has forgotten the other number.
+    while parts := [it for it, part in ERASURE.page(ward.state, b"", 99) if not part.ended_ms]:
+        await harness.submit(harness.a.staff["administrator"], ErasureApprove(parts[0]))
+        await harness.settled()
     if database != "kept":
         await ward.restart(
             lose_database=True, meanwhile=lambda: backup.exists() and backup.rename(folder)
@@ -118,7 +125,8 @@ async def test_no_write_revives_erased_care_and_all_store_new_care(
         await harness.settled()
     before = ward.versions()
     await write_every_way(ward, importer, "1", 1)
-    assert (await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers)).status < 500
+    again = await harness.a.ask("POST", "/Binary", data=b"scan", headers=headers, who="service")
+    assert again.status in {200, 404, 410, 422}
     assert ward.versions() == before
     await write_every_way(ward, importer, "1", 2)
     new = await ward.stored(*CARE)
