@@ -67,6 +67,7 @@ from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import (
     CategoryOpen,
     CategoryRotate,
+    Files,
     KeyGrant,
     RecordAmend,
     RecordEntry,
@@ -497,10 +498,13 @@ class TransactionBuilder:
         self._actions.append(HoldPlace(hold, category, note))
         return hold
 
-    def put(self, content: bytes, key: CategoryKey, record: bytes | None = None) -> bytes:
+    def put(
+        self, content: bytes, key: CategoryKey, record: bytes | None = None, files: Files = ()
+    ) -> bytes:
         """Encrypts `content` as a new record under the category `key`, and returns its ID.
 
         `record` is the ID to use, from `ledger.ids.new_record_id`. By default, one is generated.
+        `files` are the IDs of the records that must be erased together with this one.
         """
         if record is None:
             sender = self.sender
@@ -511,7 +515,9 @@ class TransactionBuilder:
         self._references[record, 1] = sealed.reference
         name = key.name
         self._actions.append(
-            RecordPut(record, name.category, name.epoch, digest, sealed.key_commitment, self.actor)
+            RecordPut(
+                record, name.category, name.epoch, digest, sealed.key_commitment, self.actor, files
+            )
         )
         return record
 
@@ -543,9 +549,11 @@ class TransactionBuilder:
         """
         return self._references[record, version]
 
-    def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
+    def amend(
+        self, record: bytes, version: int, content: bytes, key: CategoryKey, files: Files = ()
+    ) -> None:
         """Adds `content` as a new version of `record`, encrypted under the category `key`.
-        `version` must be the current version number plus one."""
+        `version` must be the current version number plus one. See `put` for `files`."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = self._encrypt(content, content_id, key, label_of(content))
         digest = self._attach(sealed.attachment)
@@ -560,6 +568,7 @@ class TransactionBuilder:
                 digest,
                 sealed.key_commitment,
                 self.actor,
+                files,
             )
         )
 

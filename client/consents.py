@@ -4,7 +4,7 @@ from client import endpoints
 from client.api import Client
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
-from client.errors import UsageError
+from client.errors import ApiError, UsageError
 from client.reading import RecordReader
 from client.writing import organization_recipient
 from ledger.access.decision import covers_category
@@ -52,7 +52,7 @@ async def _standing_keys(
     api: Client, opener: RecordReader, patient: bytes, provision: Provision, reader: bytes
 ) -> tuple[CategoryKey, ...]:
     """Returns the current keys of the patient's categories that a consent's terms (`provision`)
-    cover. Omits the keys that `reader`, the grantee organization, already has."""
+    cover. Omits erased keys, and those that `reader`, the grantee organization, already has."""
     given = {
         (each.category, each.author, each.epoch)
         async for each in api.items(endpoints.KEY_GRANTS, patient)
@@ -63,7 +63,13 @@ async def _standing_keys(
         scope = (each.category, each.author, each.entry.epoch)
         wanted = covers_category(provision.effect, provision.categories, patient, each.category)
         if wanted and each.author != reader and scope not in given:
-            keys.append(await opener.category_key(CategoryName(patient, *scope)))
+            try:
+                # The wallet may still have a key that was erased, which only its seals reveal.
+                await api.attachment(each.entry.seals)
+                keys.append(await opener.category_key(CategoryName(patient, *scope)))
+            except ApiError as error:
+                if error.code != "attachment.erased":
+                    raise
     if len(keys) > STANDING_KEYS_MAX:
         raise UsageError(
             "consent.standing",

@@ -49,8 +49,8 @@ class RecordReader:
         """Downloads and decrypts a version of `record`, by default the current one.
 
         Raises `Retracted` if the record was entered in error, `NotARecipient` if the wallet has no
-        key, `Tampered` if the content does not match the chain, or `ApiError` (404) for an unknown
-        record.
+        key, `Tampered` if the content does not match the chain, or `ApiError` for an unknown (404)
+        or erased (410) record.
         """
         return await self.open_listed(await self.listed(record, version))
 

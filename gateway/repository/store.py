@@ -63,3 +63,9 @@ class ResourceStore:
     conditional: ConditionalLock = field(default_factory=ConditionalLock)
     claims: Claims = field(default_factory=Claims)
     """The locks on the client-assigned ids that are being created."""
+
+    def forget_unfinished_writes(self) -> None:
+        """Drops the secrets of all unfinished writes, because one may have been committed and then
+        erased. A retry is still stored once, but its content is copied again. Thread-safe."""
+        self.seeds = Seeds(self.chain.random)
+        self.uploads = FairTable(UNFINISHED_MAX)

@@ -28,6 +28,7 @@ from ledger.state import EntryScanner
 
 START: Final = Walk(0, b"")
 _HASH_BYTES: Final = 32
+_RECORD_BYTES: Final = 32
 _EPOCH_BYTES: Final = 4
 _Entry = CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split
 
@@ -41,6 +42,18 @@ class Found(NamedTuple):
     walk: Walk
     entry: _Entry
     hashes: tuple[bytes, ...]
+
+    @property
+    def record(self) -> bytes:
+        """The id of the record, if the entry is a record version."""
+        _, _, key = self.walk.after.partition(b"/")
+        return key[:_RECORD_BYTES]
+
+    @property
+    def files(self) -> tuple[bytes, ...]:
+        """The files that the entry names, if it is a record version that must be erased."""
+        content = self.entry.content if isinstance(self.entry, RecordEntry) else None
+        return content.files if content and self.hashes else ()
 
 
 _Range = tuple[bytes, Codec[Any]]

@@ -4,6 +4,8 @@ The chain keeps hashes forever, so members delete the attachments instead. An er
 to the data and writes a tombstone for each attachment. Each member then confirms the deletion.
 """
 
+from collections.abc import Iterator, Sequence
+from itertools import groupby, islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -11,6 +13,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.decision import target_of
 from ledger.authority import PRIVACY_OFFICER_KINDS, is_data_controller, organization_of
+from ledger.identity.links import person_of
 from ledger.identity.proxies import check_registered
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import (
@@ -118,18 +121,64 @@ def _divide(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
         is_open = entry.divided_ms <= last_lifted_ms(state, patient)
         is_open = is_open or is_partly_held(state, patient, entry)
         result = _advance(request, entry, "requested" if is_open else "divided", START)
-    if free:
-        new = replace(entry, category=None, records=tuple(free), walk=START, divided_ms=0)
-        new_id = part_id(patient, part + free[0] + time_bytes(entry.divided_ms))
-        add_part(request, new_id, replace(new, status="requested", approved_by=None))
+    _add_parts(request, part, entry, free)
     return result
+
+
+def _add_parts(
+    request: Request, part: bytes, entry: ErasureEntry, records: Sequence[bytes]
+) -> None:
+    """Adds parts for `records` to the request of `part`. They need their own approval."""
+    new = replace(entry, category=None, walk=START, divided_ms=0, hashes=0)
+    new = replace(new, status="requested", approved_by=None)
+    step = part + entry.status.encode() + entry.walk.after + time_bytes(entry.divided_ms)
+    for patient, own in groupby(sorted(set(records)), owner_of):
+        while batch := tuple(islice(own, PART_RECORDS_MAX)):
+            add_part(request, part_id(patient, step + batch[0]), replace(new, records=batch))
+
+
+def _remaining_files(request: Request, entry: ErasureEntry, found: Found) -> Iterator[bytes]:
+    """Yields the unerased records that hold content of the erased record version `found`. An author
+    cannot make an erasure reach another author's or another person's records."""
+    state, version, owner = request.state, found.entry, owner_of(entry.request)
+    if not found.files or not isinstance(version, RecordEntry):
+        return
+    # A record that has left an erased category still needs its files.
+    if not is_record_erased(state, found.record):
+        return
+    person = person_of(state, owner)
+    governed = [each for each in person.ids if person.authority(owner, each)]
+    for file in found.files:
+        stored = RECORD.get(state, file)
+        is_own = stored is not None and stored.organization == version.organization
+        if is_own and owner_of(file) in governed and not is_record_erased(state, file):
+            yield file
+
+
+def _with_files(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
+    """Extends the erasure of some records to their files, as far as one step and one part allow.
+    `_write_tombstones` leaves any others, and those under a legal hold, to new parts."""
+    state, patient = request.state, owner_of(part)
+    files, cost = dict[bytes, None](), 0
+    for found in walk_scope(state, part, entry, START):
+        files |= dict.fromkeys(_remaining_files(request, entry, found))
+        cost += 1 + len(found.files)
+        if cost >= STEP_ENTRIES_MAX:
+            break
+    holds, fitting = holds_on(state, patient), islice(files, PART_RECORDS_MAX - len(entry.records))
+    free = [
+        it for it in fitting if owner_of(it) == patient and not is_record_held(state, holds, it)
+    ]
+    for file in free:
+        ERASED_RECORD.put(state, file, entry=TombstoneEntry(part))
+    return replace(entry, records=(*entry.records, *free))
 
 
 def _record_in_scope(request: Request, entry: ErasureEntry, found: Found) -> bytes | None:
     """Returns a record's id if `found` is its current version and `entry` has yet to erase it."""
     if not found.walk.after.startswith(RECORD.prefix):
         return None
-    record = found.walk.after.removeprefix(RECORD.prefix)
+    record = found.record
     target = target_of(request.state, record)
     is_covered = target is not None and entry.category in {None, target.category}
     return record if is_covered and not is_record_erased(request.state, record) else None
@@ -157,6 +206,8 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     for record in entry.records:
         if ERASED_RECORD.get(request.state, record) is None:
             ERASED_RECORD.put(request.state, record, entry=TombstoneEntry(erasure))
+    if entry.records:
+        entry = _with_files(request, erasure, entry)
     may_keep = request.parameters.retention_ms > 0 or _was_delayed(request, erasure, entry)
     return _advance(request, entry, "examining" if may_keep else "erasing", START)
 
@@ -206,18 +257,23 @@ def _reopen(request: Request, erasure: bytes, entry: ErasureEntry) -> None:
 
 def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Writes tombstones for the next batch of attachments that the erasure covers."""
-    walk, hashes = entry.walk, entry.hashes
-    for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
+    walk, hashes, cost, files = entry.walk, entry.hashes, 0, list[bytes]()
+    status: ErasureStatus = "erased"
+    for found in walk_scope(request.state, erasure, entry, walk):
         for digest in found.hashes:
             if TOMBSTONE.get(request.state, digest) is None:
                 set_tombstone(request, digest, TombstoneEntry(erasure))
                 hashes += 1
-        walk = found.walk
-        if seen == STEP_ENTRIES_MAX or hashes - entry.hashes >= STEP_HASHES_MAX:
-            return _advance(request, entry, "erasing", walk, hashes)
-    if entry.category is not None:
+        if entry.records or entry.category:  # Otherwise, the request covers all files anyway.
+            files += _remaining_files(request, entry, found)
+        walk, cost = found.walk, cost + 1 + len(found.files)
+        if cost >= STEP_ENTRIES_MAX or hashes - entry.hashes >= STEP_HASHES_MAX:
+            status = "erasing"
+            break
+    _add_parts(request, erasure, entry, files)
+    if status == "erased" and entry.category is not None:
         finish_erasure(request, owner_of(erasure), entry.category)
-    return _advance(request, entry, "erased", walk, hashes)
+    return _advance(request, entry, status, walk, hashes)
 
 
 def _advance(

@@ -9,6 +9,11 @@ from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, R
 from ledger.schema.fields import AccessId, ConsentId, Epoch, KeyCommitment, Version
 from ledger.schema.table import Table, binary, uint32
 
+FILES_MAX: Final = 256
+Files: TypeAlias = Annotated[tuple[RecordId, ...], Meta(max_length=FILES_MAX)]
+"""The records that hold part of a record version's content, such as a letter's PDF file. Those that
+the same author wrote about the same person are erased together with the record."""
+
 
 class CategoryOpen(Record, frozen=True, tag="category.open"):
     """Registers the sender's first key (epoch 0) for a category, so that it can write records.
@@ -39,6 +44,7 @@ class RecordPut(Record, frozen=True, tag="record.put"):
     ciphertext: Hash
     key_commitment: KeyCommitment
     actor: PrincipalId | None = None
+    files: Files = ()
 
 
 class RecordAmend(Record, frozen=True, tag="record.amend"):
@@ -57,6 +63,7 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
     ciphertext: Hash
     key_commitment: KeyCommitment
     actor: PrincipalId | None = None
+    files: Files = ()
 
 
 class RecordRetract(Record, frozen=True, tag="record.retract"):
@@ -141,6 +148,7 @@ class RecordContent(Record, frozen=True):
     epoch: Unsigned
     ciphertext: Hash
     key_commitment: KeyCommitment
+    files: Files = ()
 
 
 class RecordEntry(Record, frozen=True):

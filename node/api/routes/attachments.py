@@ -95,7 +95,13 @@ async def get_attachment(call: Call) -> web.StreamResponse:
         size, chunks = await call.backend.in_thread(lambda: _open(store, digest))
         first = await _next(call, chunks)
     except AttachmentErased:
-        raise not_found("attachment", "path.hash") from None
+        raise Problem(
+            410,
+            "attachment.erased",
+            "the content has been erased",
+            field="path.hash",
+            fix="do not retry, because an erasure is permanent",
+        ) from None
     except AttachmentMissing:
         if await call.backend.in_thread(lambda: store.committed([digest])):
             raise

@@ -22,7 +22,7 @@ from ledger.schema.record import RECORD
 from ledger.state import DecodedState, decoded
 from node.operator.hl7_senders import Sender
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import Harness, hospital, served
+from tests.gateway.http.harness import Harness, hospital, patient, served
 
 MRN = "urn:hospital-a"
 ADT = Sender("admissions", master=True, numbers={"": MRN}, placeholder_names=("Trauma",))
@@ -151,3 +151,9 @@ class Ward:
 async def open_ward(hospitals: Hospitals, path: Path) -> AsyncIterator[Ward]:
     async with served(hospitals, path) as harness, AsyncExitStack() as running:
         yield Ward(harness, path, running)
+
+
+async def with_keys(ward: Ward, number: str = "1") -> bytes:
+    """Registers the patient of `pid(number)` by FHIR, which gives them a demo wallet."""
+    resource = patient("Ames", identifier=[{"system": MRN, "value": number}])
+    return bytes.fromhex((await ward.harness.a.post("/Patient", resource)).document["id"])[:16]

@@ -30,8 +30,19 @@ from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
-from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, message, open_ward, oru, pid
-from tests.gateway.http.harness import patient
+from tests.gateway.hl7v2.feeds import (
+    ADT,
+    LAB,
+    MRN,
+    Ward,
+    adt,
+    merge,
+    message,
+    open_ward,
+    oru,
+    pid,
+    with_keys,
+)
 from tests.gateway.http.patients import agree, approve, repaired
 from tests.support.waiting import async_until
 
@@ -42,12 +53,6 @@ ANOTHER = "AE patient.another_person"
 async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
     async with open_ward(hospitals, tmp_path) as ward:
         yield ward
-
-
-async def with_keys(ward: Ward, number: str = "1") -> bytes:
-    """Registers the patient of `pid(number)` by FHIR, which gives them a demo wallet."""
-    resource = patient("Ames", identifier=[{"system": MRN, "value": number}])
-    return bytes.fromhex((await ward.harness.a.post("/Patient", resource)).document["id"])[:16]
 
 
 async def erase(ward: Ward, person: bytes) -> None:

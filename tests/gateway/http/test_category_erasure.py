@@ -6,29 +6,21 @@ from pathlib import Path
 import pytest
 
 from ledger.access import patient_queries
-from ledger.access.decision import target_of
 from ledger.ids import restricted_category
 from ledger.records import erasures
 from ledger.schema.care import ErasureApprove
-from ledger.state import decoded
+from tests.gateway.fhir.http.categorized import (
+    begin_erasure,
+    category_of,
+    ciphertexts,
+    label,
+    liz_of,
+    patch,
+)
 from tests.gateway.fhir.http.subjects import TAGGED, about, write
-from tests.gateway.fhir.http.test_categories import ciphertexts, label, liz_of, patch, record_of
 from tests.gateway.harness import Hospitals
-from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, pid
-from tests.gateway.hl7v2.test_intake import with_keys
+from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, pid, with_keys
 from tests.gateway.http.harness import Harness
-
-
-def category_of(harness: Harness, reference: str) -> bytes:
-    return target_of(decoded(harness.solo.store.state), record_of(reference)).category
-
-
-async def begin(harness: Harness, patient: bytes, category: bytes) -> bytes:
-    builder = harness.builder(harness.wallet(patient))
-    erasure = builder.request_erasure(patient, category=category)
-    await harness.finish(builder)
-    await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
-    return erasure
 
 
 async def finish(harness: Harness, erasure: bytes) -> None:
@@ -73,7 +65,7 @@ async def test_new_care_is_stored_during_and_after_an_erasure_and_can_be_erased_
 
     await check()
     for _ in range(2):
-        erasure = await begin(harness, patient, category)
+        erasure = await begin_erasure(harness, patient, category)
         gone, kept = gone + kept, list(await write(harness, resource))
         await check()
         await finish(harness, erasure)
@@ -87,7 +79,7 @@ async def test_new_care_is_stored_during_and_after_an_erasure_and_can_be_erased_
 async def test_history_survives_a_move_into_a_category_that_was_erased(harness: Harness) -> None:
     patient, _, liz = await liz_of(harness)
     old, _ = await write(harness, about("Condition", liz), about("Condition", liz, meta=label("R")))
-    await finish(harness, await begin(harness, patient, restricted_category(patient)))
+    await finish(harness, await begin_erasure(harness, patient, restricted_category(patient)))
     await patch(harness, old, meta=label("R"))
     assert len((await harness.a.get(f"/{old}/_history")).resources) == 2
 
@@ -102,7 +94,7 @@ async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
 async def test_admission_is_stored_after_the_restricted_category_was_erased(ward: Ward) -> None:
     anna, secret = await with_keys(ward), f"DG1|1||B20^HIV^I10|||F{'|' * 12}Y"
     await ward.accept(adt("A01", 1, pid(), "V1", secret))
-    await finish(ward.harness, await begin(ward.harness, anna, restricted_category(anna)))
+    await finish(ward.harness, await begin_erasure(ward.harness, anna, restricted_category(anna)))
     assert await ward.stored("Condition") == []
     await ward.accept(adt("A01", 2, pid(), "V2", "AL1|1|DA|PEN^Penicillin", secret))
     stored = await ward.stored("Condition", "AllergyIntolerance")

@@ -9,6 +9,7 @@ from chain.block import OK, Result
 from chain.types import DAY_MS
 from ledger.access import patient_queries as queries
 from ledger.actions import Action
+from ledger.ids import new_record_id
 from ledger.records.erasure_requests import VERSIONS_CHECKED_MAX
 from ledger.records.erasures import STEP_HASHES_MAX
 from ledger.records.scopes import is_record_erased
@@ -471,3 +472,18 @@ def test_erasing_a_record_keeps_an_attachment_with_the_same_hash(
     assert harness.submit("admin-b", ErasureApprove(case)) == OK
     assert is_record_erased(decoded(harness.state), victim)
     assert not queries.is_erased(harness.state, victim)
+
+
+def test_erasure_reaches_no_file_of_another_author_or_patient(harness: Harness) -> None:
+    harness.register("ben")
+    bens, letter = record_of("ben", "file"), record_of("anna", "letter")
+    files = (bens, SCAN, record_of("anna", "unknown"))
+    own = RecordPut(letter, GENERAL, 0, digest("letter"), digest("k"), None, files)
+    assert harness.submit("gateway-a", put(bens, "file"), own) == OK
+    diary = new_record_id(ANNA, bytes(16), ANNA, ANNA)
+    theirs = RecordPut(diary, GENERAL, 0, digest("diary"), digest("k"), None, (RECORD,))
+    assert harness.submit("anna", CategoryOpen(ANNA, GENERAL, digest("own seals")), theirs) == OK
+    assert harness.submit("anna", ErasureRequest(CASE, None, tuple(sorted((letter, diary))))) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    assert set(erased_hashes(harness.state, CASE)) == set(map(digest, ("letter", "diary", "scan")))
+    assert len(list(harness.state.scan(ERASURE.prefix))) == 1

@@ -80,7 +80,7 @@ async function readNote(session, patient, hash) {
  * @template T @param {T} instead
  */
 export const ifUnavailable = (instead) => (/** @type {unknown} */ error) => {
-  if (error instanceof Problem && [403, 404].includes(error.status)) return instead;
+  if (error instanceof Problem && [403, 404, 410].includes(error.status)) return instead;
   throw error;
 };
 

@@ -21,6 +21,7 @@ const BY_STATUS = {
   401: "auth.token",
   403: "general.forbidden",
   404: "general.missing",
+  410: "general.missing",
   429: "general.busy",
   503: "general.busy",
 };

@@ -209,7 +209,8 @@ async function standingKeys(patient, categories) {
         });
       } catch (error) {
         // A lost or erased key must not keep the app from the other entries.
-        if (!isLocked(error) && /** @type {Problem} */ (error).status !== 404) throw error;
+        const { status } = /** @type {Problem} */ (error);
+        if (!isLocked(error) && ![404, 410].includes(status)) throw error;
       }
     }
   }

@@ -166,6 +166,6 @@ export function Note({ patient, hash, owner }) {
   // Both errors are expected for a proxy and after a key change.
   if (["key.not_sealed_to_us", "sealing.does_not_open"].includes(code))
     return html`<p class="muted">${t("patient.note.locked")}</p>`;
-  if (code === "attachment.unknown") return html`<p class="muted">${t("patient.note.gone")}</p>`;
+  if (code === "attachment.erased") return html`<p class="muted">${t("patient.note.gone")}</p>`;
   return hash && html`<${Loaded} load=${load}><blockquote>${load.data}</blockquote><//>`;
 }

@@ -11,7 +11,6 @@ from gateway.fhir.categories import CategoryRules
 from gateway.fhir.identity import provenance_id
 from gateway.fhir.names import ACT_CODE, CATEGORY
 from gateway.plugin import category_rules_of
-from ledger import queries
 from ledger.access.decision import target_of
 from ledger.ids import derived_categories, new_case_id, restricted_category
 from ledger.schema.care import HoldLift, HoldPlace
@@ -19,22 +18,22 @@ from ledger.state import decoded
 from node.operator.config import NodeConfig
 from node.operator.errors import InvalidSetting
 from storage.errors import AttachmentErased
+from tests.gateway.fhir.http.categorized import (
+    CONFIDENTIALITY,
+    ciphertexts,
+    label,
+    liz_of,
+    located,
+    patch,
+    record_of,
+)
 from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, to, write
-from tests.gateway.http.harness import Harness, Reply, patient, transaction
+from tests.gateway.http.harness import Harness, patient, transaction
 
-CONFIDENTIALITY = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
 RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 METHADONE = {"coding": [{"system": RXNORM, "code": "6813"}]}
 EMERGENCY = {"Purpose-Of-Use": "ETREAT"}
 SUMMARY, RESTRICTED, GENERAL = "emergency-summary", "restricted", "general"
-
-
-def label(code: str, system: str = CONFIDENTIALITY) -> dict[str, Any]:
-    return {"security": [{"system": system, "code": code}]}
-
-
-def record_of(reference: str) -> bytes:
-    return bytes.fromhex(reference.split("/")[1])
 
 
 def categories(harness: Harness, *references: str) -> list[str]:
@@ -46,29 +45,6 @@ def categories(harness: Harness, *references: str) -> list[str]:
         names[bytes.fromhex(SENSITIVE)] = SENSITIVE
         found.append(names.get(target.category, GENERAL))
     return found
-
-
-def ciphertexts(harness: Harness, *references: str) -> list[bytes]:
-    return [
-        version.content.ciphertext
-        for each in references
-        for version in queries.record_versions(harness.solo.store.state, record_of(each), 100)
-        if version.content is not None
-    ]
-
-
-def located(reply: Reply) -> str:
-    assert reply.status in {200, 201}, reply.body
-    return "/".join(reply.headers["Location"].split("/")[-4:-2])
-
-
-async def patch(harness: Harness, reference: str, **changes: Any) -> None:
-    located(await harness.a.ask("PATCH", f"/{reference}", resource=changes))
-
-
-async def liz_of(harness: Harness) -> tuple[bytes, Any, dict[str, Any]]:
-    pseudonym, wallet = await harness.liz()
-    return pseudonym, wallet, to(f"Patient/{pseudonym.hex()}")
 
 
 def prescription(subject: Any, drug: str, **more: Any) -> Any:

@@ -111,7 +111,8 @@ async def test_erased_attachment_cannot_be_downloaded_or_uploaded(node: Node) ->
     raw = b"erase me"
     await upload(node, raw)
     node.solo.attachments.erase([bytes.fromhex(digest_of(raw))])
-    assert (await node.get(f"/v1/attachments/{digest_of(raw)}", node.cast.clinician)).status == 404
+    reply = await node.get(f"/v1/attachments/{digest_of(raw)}", node.cast.clinician)
+    assert (reply.status, reply.code) == (410, "attachment.erased")
     assert (await upload(node, raw)).code == "attachment.erased"
 
 
