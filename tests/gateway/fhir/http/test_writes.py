@@ -64,7 +64,7 @@ async def test_delete_marks_the_resource_as_entered_in_error(harness: Harness) -
     path = f"/Patient/{made['id']}"
     stale = await harness.a.delete(path, headers={"If-Match": 'W/"7"'})
     assert stale.status == 412
-    gone = await harness.a.delete(path)
+    gone = await harness.a.delete(path, who="service")
     assert (gone.status, gone.headers["ETag"]) == (204, 'W/"2"')
     read = await harness.a.get(path)
     assert (read.status, read.reason) == (410, "record.retracted")
