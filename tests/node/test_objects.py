@@ -660,7 +660,7 @@ async def test_a_real_node_through_an_outage_a_restore_and_an_erasure(
         for key in others:
             await gateways.wait_for_entry(A, key, ATTESTATION)
         await async_until(lambda: "kept a deleted object" in log(directory))
-        assert (await gateways.get(A, url)).status == 404
+        assert (await gateways.get(A, url)).status == 410
         await network.commit(A)
         async with network.api(A) as api:
             assert (await api.state(own, directory.genesis())).value is None

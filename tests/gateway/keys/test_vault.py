@@ -125,7 +125,7 @@ def test_forget_deletes_only_its_scope(vault: Vault) -> None:
     vault.store_write_keys(key_of())
     store_patient(vault, "a|1")
     general = all_rows(vault)
-    vault.store_write_keys(key_of(category=IMAGING))
+    vault.store_recovered_keys(key_of(category=IMAGING))
     keys = all_rows(vault)
     persons(vault).forget(ANNA, record=store_patient(vault, "a|1", category=IMAGING))
     assert all_rows(vault) == keys
