@@ -244,6 +244,11 @@ def enrolled_service(run: str) -> tuple[str, Step]:
     return service, by("hospital-a-admin", enrolled)
 
 
+def enroll_service(_: EdgeCaseHarness, run: str) -> Scenario:
+    _service, step = enrolled_service(run)
+    yield example(step.sender, *step.actions)
+
+
 def block_principal(_: EdgeCaseHarness, run: str) -> Scenario:
     service, step = enrolled_service(run)
     yield step
@@ -1106,6 +1111,7 @@ UNREPEATABLE: Final = (
 an approval that it waives."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
+    enroll_service,
     rekey,
     block_principal,
     delegate_leases,
