@@ -226,8 +226,10 @@ def _remainder(document: dict[str, Any]) -> str:
         if part["status"] != "erased"
     ]
     if rows:
-        columns = {"part": "id", "approver": "organization", "status": _part_status, "note": "note"}
-        return f"\n{column_table(rows, **columns)}"
+        table = column_table(
+            rows, part="id", approver="organization", status=_part_status, note="note"
+        )
+        return f"\n{table}"
     return "" if document["complete"] else "\nthe person has other IDs whose data is not erased"
 
 

@@ -113,6 +113,7 @@ def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
         tuple(counterpart(it, owner_of(record), patient) for it in _categories_of(state, record))
         for record in action.records
     ]
+    mandate = None
     for categories in affected or [() if action.category is None else (action.category,)]:
         mandate = require_patient(request, patient, "erasure", categories, "erasure")
     # A category can contain any author's records, so provisional keys erase only named records.

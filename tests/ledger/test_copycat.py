@@ -55,6 +55,7 @@ DECISIONS: Final = {
     "access.resolve": "access.resolved_already",
     "emergency.review": "emergency.reviewed_already",
     "erasure.approve": "erasure.not_pending",
+    "erasure.cancel": "erasure.not_pending",
     "hold.lift": "hold.lifted_already",
     "identity.approve": "identity.not_pending",
     "identity.cancel": "identity.not_pending",
