@@ -70,6 +70,7 @@ BY_PERSONS = {
     *("access decide", "access dispute", "access disputes", "access resolve"),
     *("careplan propose", "careplan respond", "careplan revise", "consent grant", "consent revoke"),
     *("emergency close", "emergency open", "emergency review", "erasure request"),
+    "erasure withdraw",
     *("proxy appoint", "proxy revoke", "recovery open", "recovery sheet"),
     *("identity approve", "identity overrule", "patient activate", "patient merge"),
     "patient join",
