@@ -89,6 +89,12 @@ async def await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -
         try:
             await reader.category_key(name)
         except NotARecipient:
+            if listed.entry.organization is None and reader.wallet.kind == "patient":
+                raise NotARecipient(
+                    "key.not_sealed_to_us",
+                    "what a patient wrote personally opens only with the card that wrote it",
+                    "use the wallet of that card",
+                ) from None
             if time.monotonic() + pause_s > deadline_s:
                 raise ApiError(
                     "key.not_granted",

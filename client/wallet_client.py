@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -38,7 +38,7 @@ from client.logged_reading import (
     log_access,
     read_by_gateway,
 )
-from client.models.patients import ExplainedExemption
+from client.models.patients import ExplainedExemption, LinkStatus
 from client.reading import RecordReader
 from client.repeats import Write, resume
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
@@ -49,6 +49,13 @@ from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.fields import Purpose
 
+T = TypeVar("T")
+_LEFT_OUT: Final[Mapping[LinkStatus, str]] = {
+    "governed": "staff list each ID separately",
+    "waiting": "its merge or the patient's first keys are not final yet",
+    "lapsed": "the card's keys were recovered, so that hospital must repeat the join",
+    "other_card": "only the patient's other card covers it",
+}
 RACES_MAX: Final = 5
 """How often a patient's write starts over because another client has changed the category key."""
 _JSON: Final = msgspec.json.Encoder(decimal_format="number")
@@ -182,7 +189,7 @@ class WalletClient(Client):
     ) -> Content:
         """Returns a version of a record, by default the current one.
 
-        Unless the wallet is the patient's, the read is logged first. `actor` is the clinician for
+        Unless the wallet's ID owns it, the read is logged first. `actor` is the clinician for
         whom a service reads. Raises `AccessDenied`, `ApiError` (`key.not_granted`) if the author
         grants no key within `wait_s` seconds, or `InvalidMessage` for a record above `bytes_max`.
         """
@@ -204,6 +211,29 @@ class WalletClient(Client):
             self.report(await log_access(self, self.builder(), record, actor or own, purpose))
             await await_key(reader, listed, wait_s)
         return Content((await reader.open_listed(listed, bytes_max)).content)
+
+    async def person_items(
+        self, listing: endpoints.Listing[T], patient: bytes
+    ) -> list[tuple[bytes, T]]:
+        """Returns (ID, item) pairs from `listing` for `patient` and, unless the wallet belongs to
+        staff, the IDs that `patient` governs. Passes each linked ID that it omits to `report`."""
+        found = [(patient, each) async for each in self.items(listing, patient)]
+        is_staff = self.wallet.organization is not None
+        try:
+            identity = await self.get(endpoints.IDENTITY, patient)
+        except ApiError as error:
+            if is_staff and error.kind is Kind.MISSING:
+                return found  # An author may list its own records without knowing the patient.
+            raise
+        for link in identity.linked:
+            if link.status == "governed" and not is_staff:
+                found += [(link.id, each) async for each in self.items(listing, link.id)]
+            else:
+                self.report(
+                    f"The linked ID {link.id.hex()} of {link.organization} is not included: "
+                    f"{_LEFT_OUT['governed' if is_staff else link.status]}."
+                )
+        return found
 
     async def grant_consent(
         self,

@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from chain.genesis import GenesisPrincipal
+from chain.types import MILLISECONDS_MAX
 from cli.arguments import hex_id
 from cli.keys.invitations import submit_cosigned
 from cli.options import entry_document, patient_option
@@ -17,6 +18,7 @@ from client.models.patients import ListedChange
 from client.wallets.cosigning import Invitation, fingerprint
 from ledger.actions import Action
 from ledger.ids import owner_of
+from ledger.schema.consent import AppointmentEntry, ConsentEntry
 from ledger.schema.identity_change import (
     IdentityApprove,
     IdentityCancel,
@@ -24,6 +26,7 @@ from ledger.schema.identity_change import (
     IdentityOverrule,
 )
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
+from node.operator.errors import InvalidArgument
 
 identity = click.Group("identity")
 _change_argument = click.argument("change", type=hex_id(32))
@@ -60,6 +63,8 @@ def _details(listed: ListedChange) -> str:
         is_contested = entry.withdrawal is not None and entry.status == "waiting"
         return f"{shown}, withdrawal requested" if is_contested else shown
     moved = f"{len(entry.records)} record(s) to" if entry.kind == "separation" else "into"
+    if entry.undoes_join:
+        return f"undoes the join of {entry.patients[1].hex()}"
     corrected = (
         f", name or birth date changed by {each.principal.hex()} at {format_time(each.signed_ms)}"
         for each in entry.corrections
@@ -102,15 +107,46 @@ async def cancel(session: Session, change: bytes) -> None:
 
 @identity.command()
 @_change_argument
+@click.option("--yes", is_flag=True, help="Agree to a join, after seeing who gains access.")
 @member_command
-async def complete(session: Session, change: bytes) -> None:
+async def complete(session: Session, *, change: bytes, yes: bool) -> None:
     """Agree to an identity change as the patient, to skip its waiting period.
 
     The change applies once a privacy officer has approved it and every patient that it affects has
     agreed. The waiting period for a patient's first keys cannot be skipped. After a waiting period,
     the hospital's gateway applies the change. Without a gateway, staff run this command.
+
+    A join never applies without the agreement of each card. Without --yes, this command only shows
+    who would gain access.
     """
+    if session.wallet.kind == "patient" and not yes:
+        async for each in session.api.items(endpoints.IDENTITY_CHANGES, session.wallet.principal):
+            if each.id == change and each.entry.kind == "join":
+                readers = await _gaining_access(session, each.entry.patients[1])
+                raise InvalidArgument(
+                    f"this join opens your record at {each.entry.organization} to {readers}",
+                    fix="to agree, run the command again with --yes",
+                )
     await _decide(session, change, IdentityComplete(change))
+
+
+async def _gaining_access(session: Session, card: bytes) -> str:
+    """Describes who gains access to an ID that is joined to `card`."""
+    if card != session.wallet.principal:
+        return f"the card {card.hex()}, its proxies and everyone whom it permits"
+    at_ms = await session.api.time_ms()
+
+    def remains(entry: AppointmentEntry | ConsentEntry) -> bool:
+        return entry.revoked_ms is None and at_ms < (entry.valid_until_ms or MILLISECONDS_MAX)
+
+    readers = ["you"]
+    async for each in session.api.items(endpoints.CONSENTS, card):
+        if each.entry.effect == "permit" and remains(each.entry):
+            member, one = each.grantee.organization, each.grantee.clinician
+            readers.append(member if one is None else f"{one.hex()} of {member}")
+    proxies = session.api.items(endpoints.PROXIES, card)
+    readers += [f"your proxy {each.id.hex()}" async for each in proxies if remains(each.entry)]
+    return ", ".join(dict.fromkeys(readers))
 
 
 @identity.command()

@@ -1,6 +1,6 @@
 """`medlock access`: access requests, the access log, and disputes about logged accesses."""
 
-from collections.abc import AsyncIterator
+from collections.abc import Iterable
 from typing import Any, Final
 
 import click
@@ -34,7 +34,8 @@ from client.categories import category_label
 from client.consents import add_grant
 from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
-from ledger.ids import organization_owner, owner_of
+from ledger.identity.proxies import is_active
+from ledger.ids import counterparts, organization_owner, owner_of
 from ledger.schema.consent import AccessDecide, AccessDispute, AccessResolve, DisputeEntry
 from ledger.schema.fields import Effect, Outcome, Purpose
 from node.operator.errors import InvalidArgument
@@ -86,14 +87,14 @@ async def request(
 @member_command
 async def requests_command(session: Session, patient: bytes | None) -> None:
     """List the requests for access to a patient's records, and their decisions."""
-    owner = session.patient(patient)
+    patient = session.patient(patient)
     requests = [
         entry_document(
             each,
             about=format_categories(each.entry.categories, owner, session.wallet, permits=True),
             note=await decrypt_note(session, owner, each.entry.note),
         )
-        async for each in session.api.items(endpoints.REQUESTS, owner)
+        for owner, each in await session.api.person_items(endpoints.REQUESTS, patient)
     ]
     print_list(
         "requests",
@@ -139,12 +140,14 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     """
     until_ms = await expiry.resolve(session)
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
-    patient, builder, granted = owner_of(request), session.api.builder(), None
+    builder, granted = session.api.builder(), None
     if effect == "permit":
+        patient = await _consenting_id(session, owner_of(request))
         provision = Provision(
             "permit",
             purposes or entry.purposes,
-            await session.categories(patient, categories) or entry.categories,
+            await session.categories(patient, categories)
+            or counterparts(entry.categories, owner_of(request), patient),
             valid_until_ms=until_ms or entry.valid_until_ms,
         )
         grantee = clinician or organization_owner(entry.organization)
@@ -159,6 +162,21 @@ async def decide(  # noqa: PLR0913 - one parameter per option
         f"{entry.organization}: {'permitted' if granted else 'denied'} at height {made['height']}"
     )
     print_document(made, f"{text}\nconsent {granted.hex()}" if granted else text)
+
+
+async def _consenting_id(session: Session, patient: bytes) -> bytes:
+    """Returns the ID under which this wallet signs a consent that is to cover `patient`."""
+    api, own = session.api, session.wallet.principal
+    governors = (await api.get(endpoints.PRINCIPAL, patient)).governors
+    if own in governors:
+        return own
+    at_ms = await ledger_ms(api)
+    appointing = {
+        each.patient
+        async for each in api.items(endpoints.APPOINTMENTS, own)
+        if is_active(each.appointment, at_ms) and "consent" in each.appointment.permissions
+    }
+    return next((each for each in governors if each in appointing), patient)
 
 
 @access.command()
@@ -185,17 +203,19 @@ async def log(
     if patient is None and session.wallet.kind == "auditor" and organization is not None:
         if from_ms is None:
             from_ms = max(await ledger_ms(session.api) - 7 * DAY_MS, 0)
-        found = session.api.items(
+        staff = session.api.items(
             endpoints.STAFF_ACCESSES, organization, actor=actor, from_=from_ms, until=until_ms
         )
+        found = [each async for each in staff]
     else:
-        found = (
+        listed = await session.api.person_items(endpoints.ACCESSES, session.patient(patient))
+        found = [
             each
-            async for each in session.api.items(endpoints.ACCESSES, session.patient(patient))
+            for _, each in sorted(listed, key=lambda row: row[1].logged_ms)
             if actor in {None, each.entry.actor}
             and (from_ms or 0) <= each.logged_ms
             and (until_ms is None or each.logged_ms < until_ms)
-        )
+        ]
     await _print_accesses(session, found, "no accesses")
 
 
@@ -206,7 +226,7 @@ async def disputes(session: Session) -> None:
     if session.wallet.organization is None:
         raise InvalidArgument("only an organization's auditors can list disputes")
     found = session.api.items(endpoints.OPEN_DISPUTES, session.wallet.organization)
-    await _print_accesses(session, found, "no open disputes")
+    await _print_accesses(session, [each async for each in found], "no open disputes")
 
 
 @access.command()
@@ -237,11 +257,11 @@ async def resolve(session: Session, access: bytes, outcome: Outcome, note: str |
     print_document(made, f"dispute resolved as {outcome} at height {made['height']}")
 
 
-async def _print_accesses(session: Session, found: AsyncIterator[ListedAccess], empty: str) -> None:
+async def _print_accesses(session: Session, found: Iterable[ListedAccess], empty: str) -> None:
     names: dict[bytes, str | None] = {}
     print_list(
         "accesses",
-        [await _document(session, each, names) async for each in found],
+        [await _document(session, each, names) for each in found],
         empty,
         access="id",
         time="logged_ms",

@@ -161,8 +161,8 @@ async def respond(
 @member_command
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List a patient's care plans and the patient's response to each."""
-    plans = session.api.items(endpoints.CARE_PLANS, session.patient(patient))
-    found = [entry_document(each) async for each in plans]
+    plans = await session.api.person_items(endpoints.CARE_PLANS, session.patient(patient))
+    found = [entry_document(each) for _, each in plans]
     columns = {"organization": "organization", "version": "version", "proposed": "proposed_ms"}
     print_list("plans", found, "no care plans", plan="id", **columns, response=_response)
 
@@ -240,7 +240,14 @@ async def _matches_reference(
     try:
         if session.wallet.kind == "clinician":
             return await session.api.reference(listed.id) == reference
-        key = await reader.category_key(category_name(listed.id, listed.entry, content))
+        name = category_name(listed.id, listed.entry, content)
+        try:
+            key = await reader.category_key(name)
+        except NotARecipient:
+            # A proxy, or the card of a linked ID, gets the key only after a logged read.
+            if session.wallet.organization is None:
+                await _read_candidate(session, listed.id)
+            key = await reader.category_key(name)
         attachment = await session.api.attachment(content.ciphertext)
     except (NotARecipient, InvalidMessage):
         return False

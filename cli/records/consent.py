@@ -129,7 +129,7 @@ async def revoke(session: Session, consent: bytes) -> None:
 @member_command
 async def list_command(session: Session, *, patient: bytes | None, everything: bool) -> None:
     """List a patient's consents. Those that have ended appear only with --all."""
-    owner, at_ms = session.patient(patient), await ledger_ms(session.api)
+    patient, at_ms = session.patient(patient), await ledger_ms(session.api)
     names = await session.names()
     consents = [
         entry_document(
@@ -140,7 +140,7 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
             ),
             status=_status(each.entry, at_ms),
         )
-        async for each in session.api.items(endpoints.CONSENTS, owner)
+        for owner, each in await session.api.person_items(endpoints.CONSENTS, patient)
     ]
     print_list(
         "consents",

@@ -40,7 +40,9 @@ async def open_command(
     Requires a reason, from --note-file or the prompt, which is stored encrypted. Covers only the
     emergency summary unless the consortium's policy allows more. The access is visible to the
     patient, expires automatically, and must be reviewed by the patient's hospital or a regulator.
+    For a joined ID, it is opened for the ID on the card, so that it covers the whole person.
     """
+    patient = (await session.api.get(endpoints.PRINCIPAL, patient)).card
     covered, builder = await session.categories(patient, categories), session.api.builder()
     home = (await session.api.principal(patient)).organization
     readers = await session.note_readers(patient, home, regulators=True)
@@ -100,8 +102,8 @@ async def list_command(session: Session, *, patient: bytes | None, opened: bool)
         listing = endpoints.UNREVIEWED if opened else endpoints.REVIEWS_DUE
         found = [each async for each in session.api.items(listing, organization)]
     else:
-        listed = session.api.items(endpoints.EMERGENCIES, session.patient(patient))
-        found = sorted([each async for each in listed], key=lambda each: each.entry.opened_ms)
+        listed = await session.api.person_items(endpoints.EMERGENCIES, session.patient(patient))
+        found = sorted([each for _, each in listed], key=lambda each: each.entry.opened_ms)
     print_list(
         "emergencies",
         [await _document(session, each, at_ms) for each in found],

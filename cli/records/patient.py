@@ -72,8 +72,7 @@ def _advice(duplicate: dict[str, Any]) -> str:
 async def merge(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to merge two patients who are the same person.
 
-    Each pseudonym keeps its records and consents. The keys of either pseudonym can then decrypt the
-    records of both.
+    Each pseudonym keeps its records. The keys, consents and proxies of either then apply to both.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/merge", pair))
@@ -86,9 +85,9 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 async def join(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to join your hospital's patient to their record at another hospital.
 
-    The patient must have no keys at your hospital, and must permit you to read their records from
-    the other hospital. Your hospital's records and patient number then move to the patient's
-    pseudonym at the other hospital.
+    The patient must permit you to read their records from the other hospital, and must agree with
+    each card that they have. The card then covers both records. Your hospital keeps its pseudonym,
+    records and patient number.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))
@@ -116,6 +115,8 @@ async def separate(
     The person who has the patient's wallet keeps the pseudonym. When the change takes effect, the
     records listed with --record move to the other person's pseudonym (--other). If one of them is a
     Patient resource, the records about that Patient move too.
+
+    To undo a join, pass the ID on the card as PATIENT and your own as --other, without --record.
     """
     request = {
         "patient": patient.hex(),

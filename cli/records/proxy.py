@@ -87,14 +87,15 @@ async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
 @member_command
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List a patient's proxies."""
-    owner, at_ms = session.patient(patient), await ledger_ms(session.api)
+    patient, at_ms = session.patient(patient), await ledger_ms(session.api)
     proxies = [
         entry_document(
             each,
+            patient=owner.hex(),
             about=format_categories(each.entry.categories, owner, session.wallet),
             status=_status(each.entry, at_ms),
         )
-        async for each in session.api.items(endpoints.PROXIES, owner)
+        for owner, each in await session.api.person_items(endpoints.PROXIES, patient)
     ]
     print_list(
         "proxies",

@@ -118,8 +118,8 @@ async def get(
 @member_command
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List the current version of every record of a patient or an organization."""
-    records = session.api.items(endpoints.RECORDS, patient or session.wallet.author)
-    found = [_document(each.id, each.entry) async for each in records]
+    records = await session.api.person_items(endpoints.RECORDS, patient or session.wallet.author)
+    found = [_document(each.id, each.entry) for _, each in records]
     print_document({"records": found}, _table(found))
 
 

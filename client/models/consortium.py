@@ -91,11 +91,18 @@ class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
 
 class PrincipalDetails(Record, frozen=True):
     """A principal with its public keys. `card_code` is the text of the QR code that identifies a
-    patient or proxy. It is null for staff, and for anyone who has no current keys."""
+    patient or proxy. It is null for staff, and for anyone who has no current keys.
+
+    `governors` lists the IDs whose keys apply to a patient, starting with their own. `card` is the
+    ID on the card that they are joined to, or else their own. An emergency that is opened for
+    `card` covers the whole person.
+    """
 
     id: PrincipalId
     principal: PrincipalEntry
     card_code: str | None
+    governors: tuple[PrincipalId, ...]
+    card: PrincipalId
 
 
 class StaffMember(Record, frozen=True):

@@ -1,5 +1,7 @@
 """Responses about patients: records, keys, consents, accesses, erasures and identity."""
 
+from typing import Literal
+
 from chain.codec import Record
 from chain.types import (
     CategoryId,
@@ -184,9 +186,37 @@ class ListedChange(Record, frozen=True, rename={"entry": "change"}):
     entry: IdentityChangeEntry
 
 
+LinkStatus = Literal["governed", "waiting", "lapsed", "other_card"]
+
+
+class Counterpart(Record, frozen=True):
+    """A built-in category under the patient's `own` ID and under a `linked` one."""
+
+    own: CategoryId
+    linked: CategoryId
+
+
+class LinkedId(Record, frozen=True):
+    """Another ID of the same person, which `organization` registered.
+
+    - `status`: `governed` if the patient's keys, permissions and proxies apply to it. Otherwise, a
+      merge or first keys are still `waiting`, a join has `lapsed` after a key recovery, or the ID
+      is covered only by the person's `other_card`
+    - `others_ms`: during a waiting period, when records by authors other than `organization` open
+    - `may_revoke`: whether the patient may revoke the consents of this ID
+    """
+
+    id: PrincipalId
+    organization: MemberId
+    status: LinkStatus
+    others_ms: Milliseconds | None
+    may_revoke: bool
+    categories: tuple[Counterpart, ...]
+
+
 class IdentityStatus(Record, frozen=True):
     """The state of a patient's identity. `keys_changed_ms` is when their encryption key last
-    changed, if ever. `same_person` lists all their pseudonyms, starting with the one in use."""
+    changed, if ever. `linked` lists their merged and joined IDs."""
 
     keys_changed_ms: Milliseconds | None
-    same_person: tuple[PrincipalId, ...]
+    linked: tuple[LinkedId, ...]

@@ -440,13 +440,12 @@ def test_chart_follows_a_correction_an_erasure_and_a_merge(
     consortium.do(officer, "identity", "approve", change.hex())
     for each in (patient, other):
         each.do("identity", "complete", each.do("identity", "list")["changes"][-1]["id"])
+    page.reload()
+    assert chart_lines(page) == [[199, 150, 202]]
     before = log()
     page.reload()
-    shows(page, "Show allergies")
-    loaded(page)
-    assert log() == before
-    press(page, "Show allergies, medicines and results")
     assert chart_lines(page) == [[199, 150, 202]]
+    assert log() == before, "only the first read of a linked ID is logged"
 
 
 def test_long_record_shows_its_summary_first(consortium: Consortium, devices: Devices) -> None:

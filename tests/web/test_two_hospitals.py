@@ -105,7 +105,7 @@ def test_phone_and_summary_show_the_results_of_both_hospitals(
     shows(phone, "Hospital B asked to add its own entries to your record")
     check(phone)
     press(phone, "This is correct")
-    press(phone, "Agree without waiting")
+    press(phone, "Join the records")
     shows(phone, "You have agreed to this change.")
     approve_change(officer, "Join", guest)
     shows(phone, "Hospital B added its own entries to your record")

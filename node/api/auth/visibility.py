@@ -1,6 +1,6 @@
 """Decides which patients' ledger entries a caller may see.
 
-Patients see their own entries, and proxies those of the patients who appointed them. Services and
+Patients see the entries of the IDs that they govern, and so do their proxies. Services and
 administrators see all entries at their own member's node, and a regulator's do so at any node.
 Other staff see those of patients with whom they have a care
 relationship (`ledger.access.care_relationships`), and otherwise only the records, categories and
@@ -14,9 +14,8 @@ from ledger import queries
 from ledger.access.care_relationships import may_know_of
 from ledger.authority import organization_of
 from ledger.identity.links import person_of
-from ledger.identity.proxies import covers, is_active
+from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import OWNER_BYTES, organization_owner
-from ledger.schema.consent import APPOINTMENT
 from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIAN_PAIR, CUSTODIANS, KEY_HEIRS
 from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER, PARTY
@@ -29,13 +28,12 @@ from ledger.schema.identity import (
     REKEYINGS,
 )
 from ledger.schema.record import EPOCH, SCOPE
-from ledger.state import decoded
+from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_state
 from node.api.server.problems import Problem, not_found
 from node.backend import Busy, is_current
-from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
     CUSTODIAN_NAMING.prefix,
@@ -90,48 +88,44 @@ async def may_see(
 
 
 def acts_for(
-    state: StateSnapshot,
-    proxy: bytes,
+    state: StateReader,
+    caller: bytes,
     patient: bytes,
     at_ms: int,
-    power: Permission,
+    power: Permission | None,
     category: bytes | None = None,
 ) -> bool:
-    """Returns whether `proxy` may act for `patient` in `category` (None for all) at `at_ms`. The
-    patient must have given the proxy either the permission `power` or permission to read."""
-    entry = APPOINTMENT.get(decoded(state), patient, proxy)
-    categories = () if category is None else (category,)
-    return (
-        entry is not None
-        and is_active(entry, at_ms)
-        and any(covers(entry, each, categories) for each in (power, "read"))
+    """Returns whether `caller` governs the ID `patient` at `at_ms`, or is the proxy of an ID that
+    does. A proxy needs the permission `power`, or permission to read, in `category` (None for all).
+    If `power` is None, any appointment counts."""
+    view, categories = decoded(state), () if category is None else (category,)
+    return caller in person_of(view, patient).governors(patient, at_ms) or any(
+        power is None or covers(entry, power, categories) or covers(entry, "read", categories)
+        for _, entry in appointments_over(view, patient, caller, at_ms)
     )
 
 
 async def is_or_acts_for(call: Call, patient: bytes) -> bool:
     """Returns whether the caller is the patient or one of the patient's active proxies."""
     caller = call.authenticated.principal
-
-    def is_appointed(state: StateSnapshot) -> bool:
-        entry = APPOINTMENT.get(decoded(state), patient, caller)
-        return entry is not None and is_active(entry, call.next_block_ms(state))
-
     if caller == patient:
         return True
     await confirm_appointment(call, patient)
-    return await read_state(call, is_appointed)
+    return await read_state(
+        call, lambda state: acts_for(state, caller, patient, call.next_block_ms(state), None)
+    )
 
 
 async def confirm_appointment(call: Call, patient: bytes) -> None:
-    """Raises `Busy` if the caller acts as a proxy for `patient` and no quorum confirms that this
-    node is up to date, because a block that the node lacks may have removed the proxy.
+    """Raises `Busy` if the caller relies on an appointment or a join to see `patient`, and no
+    quorum confirms that this node is up to date. A block that it lacks may have ended either.
 
     Patients need no quorum to see their own records, including those under merged pseudonyms.
     """
     caller = call.authenticated.principal
     own = await read_state(call, lambda state: person_of(decoded(state), caller).merged(caller))
     if patient not in own and not await is_current(call.backend.confirm_current):
-        cause = "this node cannot reach enough validators to confirm the proxy's appointment"
+        cause = "this node cannot reach enough validators to confirm the appointment or join"
         raise Busy("quorum.out_of_reach", cause)
 
 

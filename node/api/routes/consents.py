@@ -22,7 +22,7 @@ from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.identity import OWNER, PROXY_KINDS
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
-from node.api.auth.visibility import check_owner, may_see
+from node.api.auth.visibility import acts_for, check_owner, may_see
 from node.api.routes.records import CATEGORY_KEY, RECORD_ID, describe_principal
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state
@@ -32,6 +32,10 @@ from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
+_WAITING: Final = (
+    "Access denied: until the waiting period of a merge or join ends, it covers only the records "
+    "of the hospital that made it."
+)
 _READER: Final = (
     cursor("actor", 16, "the reader's ID; defaults to the caller"),
     choice("purpose", get_args(Purpose), "TREAT", "the purpose of use (HL7 v3 PurposeOfUse)"),
@@ -167,8 +171,12 @@ async def _decide(call: Call, target: Target) -> ExplainedDecision:
         entry = queries.principal(view, reader)
         member = None if entry is None or entry.kind in PROXY_KINDS else entry.organization
         it = decide(view, Actor(reader, member), target, call.arguments["purpose"], at_ms)
-        return ExplainedDecision(
-            at_ms, it.permit, it.basis, it.cited, it.why, WHY[it.why], it.considered
+        is_waiting = (
+            it.why == "nothing_permits"
+            and member is None
+            and acts_for(view, reader, target.patient, at_ms, "read", target.category)
         )
+        text = _WAITING if is_waiting else WHY[it.why]
+        return ExplainedDecision(at_ms, it.permit, it.basis, it.cited, it.why, text, it.considered)
 
     return await read_state(call, read)

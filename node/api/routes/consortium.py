@@ -18,7 +18,9 @@ from client.models.paging import Page
 from client.wallets.wallet import card_code
 from ledger import queries
 from ledger.governance import queries as governance_queries
+from ledger.identity.links import person_of
 from ledger.ids import organization_owner
+from ledger.records.scopes import scope_of
 from ledger.request import is_blocked
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
 from ledger.schema.identity import PROXY_KINDS
@@ -32,6 +34,7 @@ from node.api.server.paging import or_404, read_page, read_state
 from node.api.server.parameters import MEMBER, identifier, paginated
 from node.api.server.problems import not_found
 from node.api.server.routing import Router
+from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
 REMAINING_GOODS_MAX: Final = 100
@@ -103,7 +106,16 @@ async def get_principal(call: Call) -> PrincipalDetails:
         raise not_found("principal", "path.id")
     key = found.encryption_key
     code = card_code(principal, key) if key is not None and found.kind in PROXY_KINDS else None
-    return PrincipalDetails(principal, found, code)
+
+    def details(state: StateSnapshot) -> PrincipalDetails:
+        view = decoded(state)
+        person = person_of(view, principal)
+        join = person.join(principal)
+        card = principal if join is None or scope_of(view, join.other).erased else join.other
+        governors = person.governors(principal, call.next_block_ms(state))
+        return PrincipalDetails(principal, found, code, governors, card)
+
+    return await read_state(call, details)
 
 
 @ROUTES.get(endpoints.PROPOSALS, COMMON_DATA, *paginated(16))

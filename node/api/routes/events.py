@@ -116,7 +116,7 @@ async def stream_events(call: Call) -> web.StreamResponse:
 class _Subscription:
     """Selects the alerts that one client of the event stream receives.
 
-    A client gets the alerts about `principal` and about the patients for whom `principal` is a
+    A client gets the alerts about the IDs that `principal` governs, in person or as a
     proxy. If `patients` is set, it gets the alerts about all patients, and if `goods` is set, those
     about goods.
     """
@@ -128,12 +128,8 @@ class _Subscription:
 
     def is_for(self, alert: Alert, state: StateSnapshot) -> bool:
         if isinstance(alert, PatientAlert):
-            return (
-                self.patients
-                or alert.patient == self.principal
-                or acts_for(
-                    state, self.principal, alert.patient, self.now_ms(state.header), "consent"
-                )
+            return self.patients or acts_for(
+                state, self.principal, alert.patient, self.now_ms(state.header), "consent"
             )
         return self.goods
 

@@ -1,7 +1,7 @@
 """Routes for a patient's access requests, proxies, emergencies, care plans, erasures, legal holds
 and identity changes."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import starmap
 from typing import Any, Final, TypeVar, get_args
 
@@ -9,19 +9,24 @@ from client import endpoints
 from client.models.paging import Page
 from client.models.patients import (
     Appointment,
+    Counterpart,
     IdentityStatus,
+    LinkedId,
+    LinkStatus,
     ListedChange,
     ListedErasure,
     MemberAttestation,
 )
 from ledger.access import patient_queries
+from ledger.access.consents import revokers
 from ledger.access.patient_queries import attestations, erasure_parts, is_erasure_complete
 from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.links import person_of
-from ledger.ids import organization_owner, owner_of
+from ledger.identity.proxies import check_registered
+from ledger.ids import counterpart, derived_categories, organization_owner, owner_of
 from ledger.records import careplans
 from ledger.records.erasure_requests import home_of, obstacle_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, GOAL_REPORT, HOLD, CarePlanEntry
@@ -35,10 +40,16 @@ from ledger.schema.identity_change import (
     ChangeKind,
 )
 from ledger.schema.table import Table
-from ledger.state import ScannedState, StateReader, decoded
+from ledger.state import EntryReader, ScannedState, StateReader, decoded
 from ledger.succession import acting_for
 from node.api.auth.access import PATIENT_DATA, Scope
-from node.api.auth.visibility import check_owner, confirm_appointment, may_see, only_author
+from node.api.auth.visibility import (
+    check_owner,
+    confirm_appointment,
+    is_or_acts_for,
+    may_see,
+    only_author,
+)
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state, to_page
 from node.api.server.parameters import AFTER_VERSION, LIMIT, PATIENT, identifier, paginated
@@ -188,16 +199,47 @@ async def list_erasures(call: Call) -> Page[ListedErasure]:
 
 @ROUTES.get(endpoints.IDENTITY, PATIENT_DATA, PATIENT)
 async def get_identity(call: Call) -> IdentityStatus:
-    """Returns a patient's pseudonyms, including merged ones, and when their keys last changed."""
+    """Returns the IDs that are linked to a patient's ID, and when its keys last changed.
+
+    Records, consents and accesses are listed by ID. To cover the person, also request the lists of
+    each linked ID whose status is `governed`.
+    """
     owner = call.arguments["owner"]
-    await check_owner(call, owner, "consent")
+    if call.authenticated.kind not in PROXY_KINDS or not await is_or_acts_for(call, owner):
+        await check_owner(call, owner, "consent")
 
     def read(state: StateSnapshot) -> IdentityStatus:
         view = decoded(state)
         changed_ms = key_changes.changed_ms(view, owner) or None
-        return IdentityStatus(changed_ms, person_of(view, owner).merged(owner))
+        return IdentityStatus(changed_ms, tuple(linked_ids(view, owner, call.next_block_ms(state))))
 
     return await read_state(call, read)
+
+
+def linked_ids(state: EntryReader, owner: bytes, at_ms: int) -> Iterator[LinkedId]:
+    """Yields the other IDs that `owner` covers at `at_ms`, and the card that it is joined to."""
+    person = person_of(state, owner)
+    card = () if (own := person.join(owner)) is None else (own.other,)
+    for each in (*person.covered(owner)[1:], *card):
+        right, join = person.authority(owner, each), person.join(each)
+        status: LinkStatus = "other_card"
+        if right is not None and right.from_ms <= at_ms:
+            status = "governed"
+        elif right is not None or each in person.merged(owner):
+            status = "waiting"
+        elif join is not None and join.other == owner:
+            status = "lapsed"
+        yield LinkedId(
+            each,
+            check_registered(state, each, "owner").organization,
+            status,
+            right.others_ms if right and right.from_ms <= at_ms < right.others_ms else None,
+            owner in revokers(state, each, at_ms),
+            tuple(
+                Counterpart(it, counterpart(it, owner, each))
+                for it in derived_categories(owner).values()
+            ),
+        )
 
 
 @ROUTES.get(endpoints.IDENTITY_CHANGES, PATIENT_DATA, PATIENT, *paginated(CHANGE_CURSOR_BYTES))

@@ -24,6 +24,8 @@ from ledger.schema import care, consent, identity
 from ledger.schema.identity_change import ChangeStep, IdentityApprove, IdentityComplete
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import decoded
+from node.api.auth.visibility import acts_for
+from node.api.routes.patients import linked_ids
 from tests.ledger import consent_harness as acts
 from tests.ledger.consent_harness import HOSPITAL_A, case_of, consent_of, grant
 from tests.ledger.harness import (
@@ -433,3 +435,18 @@ def test_only_one_module_reads_links() -> None:
         if re.search("PATIENT_LINKS|patient-links/", path.read_text())
     }
     assert readers == {"ledger/schema/person.py", "ledger/identity/links.py"}
+
+
+@pytest.mark.parametrize("is_undone", [False, True])
+@pytest.mark.parametrize("name", LINKS)
+def test_the_api_shows_a_patient_exactly_the_governed_ids(name: str, *, is_undone: bool) -> None:
+    link = LINKS[name]
+    world = undo(fork(linked(link)), link) if is_undone else linked(link)
+    first, second = link.ids.split()
+    for x, y, reach in ((first, second, link.forward), (second, first, link.back)):
+        if world.has_keys(x):
+            governs, at_ms = "governs" in reach and not is_undone, world.timestamp_ms
+            assert acts_for(world.state, person(x), person(y), at_ms, "read") == governs
+            found = {it.id: it.status for it in linked_ids(decoded(world.state), person(x), at_ms)}
+            assert (found.get(person(y)) == "governed") == governs
+            assert person(y) in found or is_undone or "covers" not in reach

@@ -24,16 +24,16 @@ function Emergency({ session, patient }) {
   const { notice, succeed } = useSuccess(load.reload);
   const reading = href("clinician/read", { patient, purpose: "ETREAT" });
 
-  /** @param {string} noteText @param {string} home */
-  async function begin(noteText, home) {
+  /** @param {string} noteText @param {string} home @param {string} card */
+  async function begin(noteText, home, card) {
     const action = {
       type: "emergency.open",
-      emergency: await session.newId(patient),
+      emergency: await session.newId(card),
       categories: [],
     };
     await submitWithNote(session, action, {
       noteText,
-      patient,
+      patient: card,
       others: [home, ...regulators(session)],
     }).catch((error) => {
       // A colleague has already opened an emergency, which covers the whole hospital.
@@ -58,7 +58,7 @@ function Emergency({ session, patient }) {
       : t("clinician.emergency.answer");
 
   return html`<${Page} title=${t("clinician.emergency.title")} answer=${answer} load=${load}>
-    ${(/** @type {State} */ { home, open }) => html`
+    ${(/** @type {State} */ { home, open, card }) => html`
       ${notice}
       <p class="muted">${t("cases.patient", { id: shortId(patient) })}</p>
       <p>
@@ -76,7 +76,7 @@ function Emergency({ session, patient }) {
           : html`<${Form}
               kind="danger"
               submit=${t("clinician.emergency.open")}
-              action=${(/** @type {any} */ { noteText }) => begin(noteText, home)}
+              action=${(/** @type {any} */ { noteText }) => begin(noteText, home, card)}
             >
               <${NoteField}
                 required
@@ -90,17 +90,19 @@ function Emergency({ session, patient }) {
 }
 
 /**
- * Returns the patient's hospital and this organization's open emergency, if any.
+ * Returns the ID on the patient's card, which covers the whole person, with its hospital and this
+ * organization's open emergency, if any.
  * @param {Session} session @param {string} patient
  */
 async function loadEmergency(session, patient) {
+  const { card } = await session.get(`/v1/principals/${patient}`);
   const [{ principal }, all] = await Promise.all([
-    session.get(`/v1/principals/${patient}`),
-    session.list(`/v1/patients/${patient}/emergencies`).catch(ifUnavailable([])),
+    session.get(`/v1/principals/${card}`),
+    session.list(`/v1/patients/${card}/emergencies`).catch(ifUnavailable([])),
   ]);
   const open = all.find(
     ({ emergency: { organization, closed_by, ends_ms } }) =>
       organization === session.wallet.organization && !closed_by && session.nowMs() < ends_ms,
   );
-  return { home: principal.organization, open };
+  return { home: principal.organization, open, card };
 }

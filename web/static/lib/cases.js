@@ -29,8 +29,11 @@ export const regulators = (session) =>
 export async function submitWithNote(session, action, { noteText, patient, others = [] }) {
   if (!noteText) return session.submit([action]);
   const { principal, organization } = session.wallet;
+  const { governors } = session.member(patient)
+    ? { governors: [patient] }
+    : await session.get(`/v1/principals/${patient}`);
   const recipients = await session.recipients([
-    patient,
+    ...governors,
     principal,
     String(organization),
     ...others,

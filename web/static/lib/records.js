@@ -81,14 +81,18 @@ export async function openCategoryKey(session, name, options) {
 
 /**
  * Decrypts one patient's records for the patient or a proxy. A patient's device caches the data for
- * offline use. A proxy's access is logged before anything is decrypted.
+ * offline use. A proxy's access is logged before anything is decrypted, and so is a patient's first
+ * access to a linked ID.
  */
 export class RecordReader {
   /** @type {Map<string, Promise<any>>} */
   #started = new Map();
+  /** Set for a linked ID. @type {import("../patient/links.js").Link | undefined} */
+  link;
 
-  /** @param {Session} session @param {string} patient */
-  constructor(session, patient) {
+  /** @param {Session} session @param {string} patient @param {"patient" | "proxy"} basis */
+  constructor(session, patient, basis) {
+    this.basis = basis;
     this.session = session;
     this.patient = patient;
     this.isSelf = patient === session.wallet.principal;
@@ -98,7 +102,10 @@ export class RecordReader {
   /** @param {string[]} categories Empty means all. @returns {Promise<Listed[]>} */
   async list(categories) {
     const path = `/v1/patients/${this.patient}/records?content=inline&limit=200`;
-    const paths = categories.length ? categories.map((id) => `${path}&category=${id}`) : [path];
+    const linked = new Map(this.link?.categories.map((it) => [it.own, it.linked]));
+    const paths = categories.length
+      ? categories.map((id) => `${path}&category=${linked.get(id) ?? id}`)
+      : [path];
     return (await Promise.all(paths.map((each) => this.session.list(each, this.options)))).flat();
   }
 
@@ -119,7 +126,7 @@ export class RecordReader {
 
   /** @param {Listed} listed */
   async #attachment({ id, attachment, record: { content } }) {
-    // A download names no patient, so ask whether the proxy's appointment is still active.
+    // A download names no patient, so ask whether the appointment or link is still active.
     if (!attachment && !this.isSelf) await this.session.get(`/v1/records/${id}`);
     if (!attachment) return this.session.attachment(content.ciphertext, this.options);
     const raw = fromBase64url(attachment);
@@ -171,6 +178,12 @@ export class RecordReader {
 
   /** Logs the access, which makes the author's node grant the key. @param {CategoryName} name */
   async #granted(name) {
+    const { link } = this;
+    if (link && name.author === link.id) throw new Problem("link.other_card");
+    if (link?.others_ms && name.author !== (await ownerId(link.organization)))
+      throw new Problem("link.waiting");
+    const known = this.basis === "patient" && (await this.#ifSealed(name));
+    if (known) return known;
     await this.session.submit([
       {
         type: "access.log",
@@ -180,7 +193,7 @@ export class RecordReader {
         author: name.author,
         records: [],
         purpose: "PATRQT",
-        basis: "proxy",
+        basis: this.basis,
       },
     ]);
     const key = await this.#awaited(name);
@@ -188,22 +201,28 @@ export class RecordReader {
     return key;
   }
 
+  /** Returns the key, or null if it is not sealed to this reader. @param {CategoryName} name */
+  #ifSealed(name) {
+    return openCategoryKey(this.session, name, this.options).catch((error) => {
+      if (!isLocked(error)) throw error;
+      return null;
+    });
+  }
+
   /** Waits for the key grant. Returns null on a timeout. @param {CategoryName} name */
   async #awaited(name) {
     const endMs = Date.now() + KEY_GRANT_MS;
     while (Date.now() < endMs) {
-      try {
-        return await openCategoryKey(this.session, name, this.options);
-      } catch (error) {
-        if (!isLocked(error)) throw error;
-      }
+      const key = await this.#ifSealed(name);
+      if (key) return key;
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
     return null;
   }
 
   /**
-   * Shares one result among concurrent callers. Failures are not cached.
+   * Shares one result among concurrent callers. The only failure that is kept for a while is a
+   * missing key grant, so that a long record does not wait again for each batch.
    * @template T
    * @param {string} name @param {() => Promise<T>} start @returns {Promise<T>}
    */
@@ -211,7 +230,10 @@ export class RecordReader {
     let started = this.#started.get(name);
     if (!started) {
       this.#started.set(name, (started = start()));
-      started.catch(() => this.#started.delete(name));
+      const forget = () => this.#started.delete(name);
+      started.catch(({ code }) =>
+        code === "key.not_granted" ? setTimeout(forget, KEY_GRANT_MS) : forget(),
+      );
     }
     return started;
   }

@@ -49,7 +49,7 @@ export default patientPage({
 async function load(patient) {
   const [{ accesses, hasMore }, consents, emergencies, entries, changes] = await Promise.all([
     logOf(patient),
-    patient.list("consents"),
+    patient.listAll("consents"),
     emergenciesOf(patient),
     entriesOf(patient),
     patient.changes(),
@@ -60,7 +60,7 @@ async function load(patient) {
     consents,
     emergencies,
     changes,
-    names: await patient.names(accesses.map(({ reader }) => reader.name)),
+    names: await patient.names(accesses),
     labels: new Map(entries.map(({ id, label }) => [id, label])),
     parts: await partsOf(patient, entries),
   };
@@ -73,7 +73,7 @@ async function logOf(patient) {
   let pages = pagesWanted.get(patient.id) ?? 1;
   do {
     const page = await patient.accesses(PAGE_SIZE, after);
-    accesses.push(...page.items.filter(({ access }) => !patient.is(access.actor)));
+    accesses.push(...page.items.filter(({ access }) => access.actor !== patient.id));
     after = page.next ?? "";
   } while (after && (--pages > 0 || !accesses.length));
   return { accesses, hasMore: Boolean(after) };
@@ -89,8 +89,8 @@ function Body({ data, view }) {
   const rank = ([{ reader }]) => Number(["service", "app"].includes(reader.kind));
   /** @param {any[]} ofDay */
   const lines = (ofDay) =>
-    groupedBy(ofDay, ({ access }) =>
-      [access.actor, access.purpose, access.basis, access.cited, access.flagged].join(),
+    groupedBy(ofDay, ({ access, owner }) =>
+      [owner, access.actor, access.purpose, access.basis, access.cited, access.flagged].join(),
     )
       .sort(([, a], [, b]) => rank(a) - rank(b))
       .map(([key, reads]) => html`<${Line} key=${key} ...${{ reads, data, view }} />`);
@@ -109,7 +109,7 @@ function Body({ data, view }) {
         </section>`,
     )}
     ${data.hasMore && html`<${Button} kind="secondary" action=${showEarlier}>${t("patient.earlier")}<//>`}
-    ${data.emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
+    ${data.emergencies.map(({ id, emergency, owner }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency, owner }} />`)}
     ${data.changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
     <p class="muted">${t("patient.accesses.footnote")}</p>
   `;
@@ -121,13 +121,13 @@ function Body({ data, view }) {
  */
 function Line({ reads, data, view }) {
   const { patient, done } = view;
-  const [{ id, access, reader, logged_ms }] = reads;
+  const [{ id, access, reader, logged_ms, owner = patient.id }] = reads;
   const cited = data.consents.find((each) => each.id === access.cited)?.consent;
   const deferred = reads.map((each) => each.access.deferred).find((each) => each && !each.repeats);
   const count = reads.reduce((sum, each) => sum + (each.access.deferred?.lines ?? 1), 0);
   // If a misfiled record was moved here, only the patient it was logged for can dispute it.
-  const isMoved = !id.startsWith(patient.id);
-  const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(patient.id));
+  const isMoved = !id.startsWith(owner);
+  const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(owner));
   // An app has none of its hospital's permissions, so disconnecting it must leave them alone.
   const isApp = reader.kind === "app";
   const theirs = permissionsIn(patient.session, data.consents).filter(({ grantee }) =>
@@ -152,6 +152,7 @@ function Line({ reads, data, view }) {
   const buttons = [
     access.basis === "consent" &&
       theirs.length > 0 &&
+      theirs.every(patient.mayRevoke) &&
       html`<${Button} action=${stop}
         >${t(isApp ? "patient.permissions.app.end" : "patient.accesses.stop")}<//
       >`,
@@ -166,12 +167,12 @@ function Line({ reads, data, view }) {
     <p>
       ${t("patient.accesses.when", { count, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
     </p>
-    <${Titles} titles=${titlesOf(reads, data)} />
+    <${Titles} titles=${titlesOf(patient, reads, data)} />
     <p class=${access.flagged ? "notice warning" : "muted"}>
       ${t(`patient.accesses.rights.${access.flagged ? "flagged" : right}`, { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) })}${" "}
       ${deferred && t("patient.accesses.deferred", { time: dateTime(deferred.accessed_ms) })}
     </p>
-    ${reads.map(({ id, dispute }) => dispute && id.startsWith(patient.id) && html`<${Dispute} key=${id} ...${{ patient, dispute }} />`)}
+    ${reads.map(({ id, dispute }) => dispute && id.startsWith(owner) && html`<${Dispute} key=${id} ...${{ patient, dispute, owner }} />`)}
     ${
       patient.may("consent") &&
       (undisputed.length
@@ -185,12 +186,14 @@ function Line({ reads, data, view }) {
   </li>`;
 }
 
-/** @param {any[]} reads @param {BodyProps<typeof load>["data"]} data */
-function titlesOf(reads, { labels, parts }) {
+/** @param {Patient} patient @param {any[]} reads @param {BodyProps<typeof load>["data"]} data */
+function titlesOf(patient, reads, { labels, parts }) {
   const whole = reads
     .filter(({ access }) => !access.records.length)
     .map(({ access }) =>
-      t("patient.accesses.whole", { part: partsInWords([access.contents[0].category], parts) }),
+      t("patient.accesses.whole", {
+        part: partsInWords([patient.ownCategory(access.contents[0].category)], parts),
+      }),
     );
   const records = [...new Set(reads.flatMap(({ access }) => access.records))];
   const known = records.flatMap((id) => labels.get(id) ?? []).map(titleOf);
@@ -213,15 +216,15 @@ function Titles({ titles }) {
   ${more.length > 0 && html`<${Details} summary=${t("patient.accesses.more", { count: more.length })}>${list(more)}<//>`}`;
 }
 
-/** @param {{patient: Patient, dispute: any}} props */
-const Dispute = ({ patient, dispute }) =>
+/** @param {{patient: Patient, dispute: any, owner: string}} props */
+const Dispute = ({ patient, dispute, owner }) =>
   html`<div class="notice warning">
     <p>${t("patient.dispute.reported", { date: date(dispute.disputed_ms) })}</p>
-    <${Note} patient=${patient} hash=${dispute.note} />
+    <${Note} patient=${patient} owner=${owner} hash=${dispute.note} />
     <p>
       ${dispute.outcome ? t(`patient.outcomes.${dispute.outcome}`) : t("patient.dispute.waiting")}
     </p>
-    <${Note} patient=${patient} hash=${dispute.resolution} />
+    <${Note} patient=${patient} owner=${owner} hash=${dispute.resolution} />
   </div>`;
 
 /** @param {{reads: any[], view: View, close: () => void}} props */
@@ -231,10 +234,12 @@ function DisputeForm({ reads, view: { patient, done }, close }) {
     const regulators = patient.session.members
       .filter(({ role }) => role === "regulator")
       .map(({ id }) => id);
-    await patient.submitWithNote({ type: "access.dispute", access }, noteText, [
-      await patient.hospital(),
-      ...regulators,
-    ]);
+    await patient.submitWithNote(
+      { type: "access.dispute", access },
+      noteText,
+      [await patient.hospital(reads[0].owner), ...regulators],
+      reads[0].owner,
+    );
     close();
     await done(t("patient.dispute.done"));
   }

@@ -3,7 +3,7 @@
 import { unreachable } from "../lib/problems.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
-import { Reveal } from "./frame.js";
+import { Reveal, shortNumber } from "./frame.js";
 /** @import {View} from "./frame.js" */
 
 /** @param {{view: View, id: string, change: any}} props */
@@ -14,6 +14,7 @@ export function ChangeNotice({ view: { patient, done }, id, change }) {
     who: session.nameOf(change.organization),
     asked: dateTime(change.proposer.signed_ms),
     due: status === "waiting" && dateTime(change.due_ms),
+    number: shortNumber(change.patients[1] ?? ""),
     count: change.records.length,
   };
   const isProvisional = kind === "first_keys" && status === "waiting";
@@ -31,10 +32,20 @@ export function ChangeNotice({ view: { patient, done }, id, change }) {
     !change.overruled_by &&
     html`<${Button} kind="danger" action=${object}>${t("patient.changes.object")}<//>`;
   const mayAgree = !appointment && !change.agreed.includes(patient.id);
+  const join = change.patients[1] === patient.id ? "links.join" : "links.second";
+  const texts = change.undoes_join
+    ? "links.undo"
+    : kind === "join"
+      ? join
+      : `patient.changes.${kind}`;
+  const progress =
+    kind === "join" && status === "waiting"
+      ? `links.${change.agreed.includes(patient.id) ? "awaits_other" : "awaits_you"}`
+      : `patient.changes.statuses.${isProvisional ? "provisional" : status}`;
   return html`<section class="notice ${isOpen ? "bad" : ""}">
-    <h2>${t(`patient.changes.${kind}.${isInEffect ? "done" : "asked"}`, values)}</h2>
-    <p>${t(`patient.changes.statuses.${isProvisional ? "provisional" : status}`, values)}</p>
-    ${(isOpen || isInEffect) && html`<p>${t(`patient.changes.${kind}.effect`, values)}</p>`}
+    <h2>${t(`${texts}.${isInEffect ? "done" : "asked"}`, values)}</h2>
+    <p>${t(progress, values)}</p>
+    ${(isOpen || isInEffect) && html`<p>${t(`${texts}.effect`, values)}</p>`}
     ${
       // A thief with the old phone may have appointed themselves as a proxy.
       kind === "recovery" &&

@@ -11,19 +11,21 @@ const isOpen = ({ session }, emergency) =>
 
 /** Returns the patient's emergencies, newest first. @param {Patient} patient */
 export const emergenciesOf = async (patient) =>
-  (await patient.list("emergencies")).sort((a, b) => b.emergency.opened_ms - a.emergency.opened_ms);
+  (await patient.listAll("emergencies")).sort(
+    (a, b) => b.emergency.opened_ms - a.emergency.opened_ms,
+  );
 
-/** @param {{patient: Patient, emergency: any}} props */
-export function EmergencyNotice({ patient, emergency }) {
+/** @param {{patient: Patient, emergency: any, owner?: string}} props */
+export function EmergencyNotice({ patient, emergency, owner }) {
   const { organization, opened_ms, ends_ms, review_by_ms, outcome } = emergency;
   return html`<section class="notice ${outcome === "justified" ? "" : "bad"}">
     <h2>${t("patient.emergency.heading", { who: patient.session.nameOf(organization) })}</h2>
     <p>${t("patient.emergency.reason", { time: dateTime(opened_ms) })}</p>
-    <${Note} patient=${patient} hash=${emergency.note} />
+    <${Note} patient=${patient} owner=${owner} hash=${emergency.note} />
     <p>
       ${isOpen(patient, emergency) ? t("patient.emergency.open", { time: dateTime(ends_ms) }) : t("patient.emergency.ended")}${" "}
       ${outcome ? t(`patient.outcomes.${outcome}`) : t("patient.emergency.review_by", { date: date(review_by_ms) })}
     </p>
-    <${Note} patient=${patient} hash=${emergency.review} />
+    <${Note} patient=${patient} owner=${owner} hash=${emergency.review} />
   </section>`;
 }

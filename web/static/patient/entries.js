@@ -4,9 +4,9 @@ import { fromUtf8 } from "../lib/bytes.js";
 import { clearCache } from "../lib/database.js";
 import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { t } from "../lib/i18n.js";
+import { Patient } from "./patient.js";
 /** @import {Label} from "../lib/content.js" */
 /** @import {Listed} from "../lib/records.js" */
-/** @import {Patient} from "./patient.js" */
 
 /** @typedef {Listed & {label: Label, reference?: string, resource?: any, error?: unknown}} Entry `error` is set if it is unreadable. */
 
@@ -19,33 +19,31 @@ const readers = new Map();
 
 /**
  * Returns one reader per session, so that a proxy's access is not logged for every page.
- * @param {Pick<Patient, "session" | "id">} patient
+ * @param {Patient} patient @param {string} id One of the person's IDs, or the ID of an entry.
  */
-function readerOf({ session, id }) {
-  let reader = readers.get(id);
-  if (reader?.session !== session) readers.set(id, (reader = new RecordReader(session, id)));
+function readerOf(patient, id) {
+  const { session } = patient;
+  const owner = id.slice(0, 32);
+  let reader = readers.get(patient.id + owner);
+  if (reader?.session !== session) {
+    reader = new RecordReader(session, owner, patient.appointment ? "proxy" : "patient");
+    readers.set(patient.id + owner, reader);
+  }
+  reader.link = patient.linkOf(id);
   return reader;
 }
 
 /**
  * Lists the entries that are not erased or retracted, without decrypting them. A proxy without read
  * permission gets none.
- * @param {Patient} patient
+ * @param {Patient} patient @returns {Promise<Listed[]>}
  */
-async function listOf(patient) {
+export async function wholeRecordOf(patient) {
   if (!patient.may("read")) return [];
-  const all = await readerOf(patient).list(patient.categories);
+  const all = await patient.gather((id) => readerOf(patient, id).list(patient.categories));
   if (await forgetErased(patient, all)) await keepForOffline(patient);
   return all.filter((each) => each.record.content && !each.erased);
 }
-
-/** Lists the entries of a patient and of the IDs merged with them. @param {Patient} patient */
-export const wholeRecordOf = async (patient) =>
-  (await Promise.all([patient, ...patient.merged].map(listOf))).flat();
-
-/** After a merge, an entry can belong to another of the patient's IDs. */
-const readerFor = (/** @type {Patient} */ { session }, /** @type {Listed} */ { id }) =>
-  readerOf({ session, id: id.slice(0, 32) });
 
 /**
  * Decrypts the labels of `listed` in batches, between which the page can respond.
@@ -54,7 +52,7 @@ const readerFor = (/** @type {Patient} */ { session }, /** @type {Listed} */ { i
 export async function* labeled(patient, listed) {
   /** @param {Listed} each */
   const withLabel = (each) =>
-    readerFor(patient, each)
+    readerOf(patient, each.id)
       .header(each)
       .then(
         (header) => ({ ...each, ...header }),
@@ -75,12 +73,12 @@ const nextTask = () =>
   });
 
 /**
- * Returns the entries of one ID with their labels, newest first.
+ * Returns the person's entries with their labels, newest first.
  * @param {Patient} patient @param {(listed: Listed) => boolean} isWanted
  */
 export async function entriesOf(patient, isWanted = () => true) {
   const entries = [];
-  for await (const batch of labeled(patient, (await listOf(patient)).filter(isWanted)))
+  for await (const batch of labeled(patient, (await wholeRecordOf(patient)).filter(isWanted)))
     entries.push(...batch);
   return entries.sort(newestFirst);
 }
@@ -92,18 +90,22 @@ const newestFirst = (a, b) => timeOf(b) - timeOf(a);
 
 /** Returns the entries that emergency access opens. @param {Patient} patient */
 export async function summaryOf(patient) {
-  const lists = [patient, ...patient.merged].map(async (each) => {
-    const category = await emergencySummary(each.id);
-    return entriesOf(each, ({ record }) => record.content.category === category);
-  });
-  return (await Promise.all(lists)).flat().sort(newestFirst);
+  const summary = await emergencySummary(patient.id);
+  return entriesOf(
+    patient,
+    ({ record }) => patient.ownCategory(record.content.category) === summary,
+  );
 }
 
 /**
- * Caches the entry list, its keys and the whole emergency card for offline use.
+ * Caches the entry list, its keys and the emergency card for offline use. Linked IDs are left out,
+ * because a link can be undone.
  * @param {Patient} patient
  */
-export async function keepForOffline(patient) {
+export async function keepForOffline({ session, id }) {
+  const patient = new Patient(session, id);
+  await patient.loadLinks();
+  patient.links = [];
   await entriesOf(patient);
   const summary = await summaryOf(patient);
   await Promise.allSettled(summary.map((entry) => openEntry(patient, entry)));
@@ -114,7 +116,7 @@ export async function keepForOffline(patient) {
  * @param {Patient} patient @param {Listed[]} all
  */
 async function forgetErased({ session, id, appointment }, all) {
-  const count = all.filter((each) => each.erased).length;
+  const count = all.filter((each) => each.erased && each.id.startsWith(id)).length;
   const name = `erased ${id}`;
   if (appointment || !session.store || count === Number(localStorage.getItem(name))) return false;
   await clearCache(id);
@@ -129,7 +131,7 @@ async function forgetErased({ session, id, appointment }, all) {
  */
 export async function openEntry(patient, entry) {
   if (entry.error) throw entry.error;
-  const raw = await readerFor(patient, entry).content(entry);
+  const raw = await readerOf(patient, entry.id).content(entry);
   try {
     const resource = JSON.parse(fromUtf8(raw));
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };

@@ -28,7 +28,7 @@ export function OpenedEntry({ patient, entry }) {
     [entry.record.content.ciphertext, isSkipped],
   );
   const { writer, record } = entry;
-  const names = useLoad(() => patient.names([writer.name]), [writer.name]);
+  const names = useLoad(() => patient.names([entry]), [writer.name]);
   const source = t(`patient.record.${writer.kind === "clinician" ? "source_person" : "source"}`, {
     author: authorOf(patient, entry),
     person:

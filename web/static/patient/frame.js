@@ -5,7 +5,7 @@ import { useAlerts } from "../lib/events.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Field, Loaded, Page, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
-import { entriesModule, patientsOf } from "./patient.js";
+import { entriesModule, linksModule, patientsOf } from "./patient.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -47,9 +47,12 @@ export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
       const patient = patients.find((each) => each.id === chosen) ?? patients[0];
       keepOnce(patients[0]);
       const isShown = patient && (!permission || patient.sees(permission));
-      return { patients, patient, data: isShown ? await load(patient) : undefined };
+      await patient?.loadLinks();
+      const data = isShown ? await load(patient) : undefined;
+      const notices = patient?.links?.length ? await (await linksModule()).noticesOf(patient) : [];
+      return { patients, patient, data, notices };
     }, [session, chosen]);
-    const { patients = [], patient, data } = loading.data ?? {};
+    const { patients = [], patient, data, notices } = loading.data ?? {};
     if (isLive) useAlerts(session, loading);
 
     /** @param {string} id */
@@ -68,7 +71,7 @@ export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
           : t("patient.acting.not_covered");
 
     return html`<${Page} title=${t(`patient.${name}.title`)} answer=${loading.data && sentence()}>
-      ${patient && html`<${Acting} ...${{ patients, patient, actFor }} />`}
+      ${patient && html`<${Acting} ...${{ patients, patient, actFor }} />`} ${notices}
       ${confirmation.text && html`<${Confirmation} confirmation=${confirmation} />`}
       <${Loaded} load=${loading}>
         ${() => data && html`<${Body} key=${patient?.id} data=${data} view=${{ patient, done }} />`}
@@ -102,9 +105,9 @@ export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
 /** @param {{patients: Patient[], patient: Patient, actFor: (id: string) => void}} props */
 function Acting({ patients, patient, actFor }) {
   /** @param {Patient} patient */
-  const nameOf = ({ id, appointment, isMerged }) =>
+  const nameOf = ({ id, appointment }) =>
     appointment
-      ? t(`patient.acting.${isMerged ? "merged" : "person"}`, {
+      ? t("patient.acting.person", {
           number: shortNumber(id),
           date: date(appointment.appointed_ms),
         })
@@ -119,7 +122,7 @@ function Acting({ patients, patient, actFor }) {
         onChange=${(/** @type {any} */ event) => actFor(event.target.value)}
       />`
     }
-    ${patient.appointment && !patient.isMerged && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
+    ${patient.appointment && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
   `;
 }
 

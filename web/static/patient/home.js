@@ -36,10 +36,10 @@ export default patientPage({
 async function load(patient) {
   const seesConsents = patient.sees("consent");
   const [requests, emergencies, log, plans, history] = await Promise.all([
-    seesConsents ? patient.list("requests") : [],
+    seesConsents ? patient.listAll("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(READS_FETCHED) : null,
-    patient.sees("care") ? patient.list("careplans") : [],
+    patient.sees("care") ? patient.listAll("careplans") : [],
     patient.changes(),
   ]);
   const nowMs = patient.session.nowMs();
@@ -49,7 +49,7 @@ async function load(patient) {
       ? kind !== "first_keys" && nowMs < ended_ms + SETTLED_MS
       : ["proposed", "waiting"].includes(status),
   );
-  const reads = (log?.items ?? []).filter(({ access }) => !patient.is(access.actor));
+  const reads = (log?.items ?? []).filter(({ access }) => access.actor !== patient.id);
   const actors = reads.map(({ access }) => access.actor);
   return {
     requests: requests
@@ -72,7 +72,7 @@ function Body({ data: { requests, emergencies, plans, latest, changes, notices }
   const { patient } = view;
   return html`
     ${changes.map((each) => html`<${notices?.ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
-    ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
+    ${emergencies.map(({ id, emergency, owner }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency, owner }} />`)}
     ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
     ${plans.map(
       ({ plan }) =>
@@ -102,12 +102,11 @@ function Body({ data: { requests, emergencies, plans, latest, changes, notices }
 }
 
 /**
- * Shows the record's summary. Reading a proxy's or a merged record is logged as an access, so that
- * waits for a click.
+ * Shows the record's summary. Reading as a proxy is logged as an access, so that waits for a click.
  * @param {{patient: Patient}} props
  */
 function Overview({ patient }) {
-  const [isWanted, want] = useState(!patient.appointment && !patient.merged.length);
+  const [isWanted, want] = useState(!patient.appointment);
   const load = useLoad(
     async () => isWanted && (await import("./opened.js").catch(unreachable)).homeSummary(patient),
     [isWanted],
@@ -118,7 +117,7 @@ function Overview({ patient }) {
   </div>`;
 }
 
-/** @param {{view: View, asked: {id: string, request: any}}} props */
+/** @param {{view: View, asked: {id: string, request: any, owner?: string}}} props */
 function Request({ view, asked }) {
   const { patient, done } = view;
   const { organization, categories, purposes, requested_ms, note } = asked.request;
@@ -132,7 +131,7 @@ function Request({ view, asked }) {
     <p>
       ${t("patient.home.wants", { count: categories.length, purposes: purposesInWords(purposes), date: date(requested_ms) })}
     </p>
-    <${Note} patient=${patient} hash=${note} />
+    <${Note} patient=${patient} hash=${note} owner=${asked.owner} />
     ${
       patient.may("consent") &&
       html`<${Reveal}

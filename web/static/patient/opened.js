@@ -25,19 +25,6 @@ const Owner = createContext(/** @type {Patient | null} */ (null));
 const OwnEntry = ({ item }) =>
   html`<${OpenedEntry} patient=${useContext(Owner)} entry=${item.entry} />`;
 
-/**
- * Returns whether the user can read every ID of the patient. A proxy's and an offline device's
- * lists may leave some out.
- * @param {Patient} patient
- */
-async function seesEverything(patient) {
-  if (patient.appointment) return false;
-  const path = `/v1/patients/${patient.id}/identity`;
-  const identity = await patient.session.get(path).catch(() => null);
-  const open = [patient, ...patient.merged].filter((it) => it.may("read") && !it.categories.length);
-  return identity?.same_person.length === open.length;
-}
-
 /** @param {Patient} patient @param {Entry} entry @param {string[]} [kinds] */
 async function opened(patient, entry, kinds) {
   const { id, label, attachment, record } = entry;
@@ -65,11 +52,9 @@ export function Opened({ patient, listed, kinds, show }) {
   useEffect(() => {
     let isShown = true;
     (async () => {
-      const seesAll = seesEverything(patient);
-      const ids = [patient, ...patient.merged].map(({ id }) => emergencySummary(id));
-      const urgent = await Promise.all(ids);
+      const urgent = await emergencySummary(patient.id);
       /** @param {Listed} each */
-      const rank = ({ record }) => Number(!urgent.includes(record.content.category));
+      const rank = ({ record }) => Number(patient.ownCategory(record.content.category) !== urgent);
       /** @type {Item[]} */
       const items = [];
       let shownMs = state.items.length ? Infinity : -Infinity; // A reload keeps the old items.
@@ -83,7 +68,7 @@ export function Opened({ patient, listed, kinds, show }) {
         setState({ items: [...items], total: listed.length, isWhole: false });
         shownMs = performance.now();
       }
-      const isWhole = await seesAll;
+      const isWhole = !patient.appointment && patient.links?.length === patient.governed.length;
       if (isShown) setState({ items, total: listed.length, isWhole });
     })();
     return () => (isShown = false);

@@ -15,8 +15,8 @@ export async function partsOf(patient, entries) {
   const summary = await emergencySummary(patient.id);
   /** @type {Map<string, string>} */
   const parts = new Map();
-  for (const category of new Set(entries.map(({ record }) => record.content.category))) {
-    const inside = entries.filter(({ record }) => record.content.category === category);
+  const groups = Map.groupBy(entries, ({ record }) => patient.ownCategory(record.content.category));
+  for (const [category, inside] of groups) {
     const kinds = inside.map(({ label }) => label.kind);
     const name = kinds.includes("Patient")
       ? t("patient.parts.main")

@@ -1,14 +1,17 @@
 /** The patient whose data is shown: the signed-in user or a person they act for. */
 
+import { loadPart } from "../lib/i18n.js";
 import { isUnreachable } from "../lib/node.js";
 import { unreachable } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
+/** @import {Link} from "./links.js" */
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {"read" | "consent" | "care" | "erasure"} Permission */
 
 // Cryptography is loaded on demand, so that the home page can render sooner.
 export const notesModule = () => import("../lib/notes.js").catch(unreachable);
+export const linksModule = () => import("./links.js").catch(unreachable);
 export const entriesModule = () => import("./entries.js").catch(unreachable);
 
 /** @param {any} entry A consent or an appointment. @param {number} nowMs */
@@ -16,10 +19,8 @@ export const hasEnded = (entry, nowMs) =>
   entry.revoked_ms !== null || (entry.valid_until_ms ?? Infinity) <= nowMs;
 
 export class Patient {
-  /** The user's other IDs, which a merge has joined to this one. @type {Patient[]} */
-  merged = [];
-  /** True if this is one of those other IDs. */
-  isMerged = false;
+  /** The person's other IDs, or null if they are unknown. @type {Link[] | null} */
+  links = null;
 
   /** @param {Session} session @param {string} id @param {any} appointment Set for a proxy. */
   constructor(session, id, appointment = null) {
@@ -33,9 +34,39 @@ export class Patient {
     return this.appointment?.categories ?? [];
   }
 
-  /** Returns whether `actor` is the patient, under any of their IDs. @param {string} actor */
-  is(actor) {
-    return actor === this.id || (this.isMerged && actor === this.session.wallet.principal);
+  async loadLinks() {
+    const offline = !this.appointment;
+    try {
+      this.links = (await this.session.get(`/v1/patients/${this.id}/identity`, { offline })).linked;
+    } catch (error) {
+      if (!offline || !isUnreachable(error)) throw error;
+    }
+  }
+
+  /** The other IDs that this one governs. */
+  get governed() {
+    return this.links?.filter(({ status }) => status === "governed") ?? [];
+  }
+
+  /** Returns the link to the ID that `id` starts with, if any. @param {string} id */
+  linkOf(id) {
+    return this.links?.find((link) => id.startsWith(link.id));
+  }
+
+  /** Translates a linked ID's built-in category to this ID. @param {string} category */
+  ownCategory = (category) =>
+    this.links?.flatMap((it) => it.categories).find((it) => it.linked === category)?.own ??
+    category;
+
+  /** @param {{id: string}} consent */
+  mayRevoke = ({ id }) => this.linkOf(id)?.may_revoke ?? true;
+
+  /**
+   * Returns what `load` finds for this ID and each governed one.
+   * @param {(id: string) => Promise<any[]>} load @returns {Promise<any[]>}
+   */
+  async gather(load) {
+    return this.governed.length ? (await linksModule()).gather(this, load) : load(this.id);
   }
 
   /** @param {Permission} permission */
@@ -52,19 +83,30 @@ export class Patient {
     return !this.categories.length && (this.may(permission) || this.may("read"));
   }
 
-  /** Returns all items of one of the patient's lists. @param {string} route */
-  list(route) {
-    return this.session.list(`/v1/patients/${this.id}/${route}?limit=200`);
+  /** Returns all items of one ID's list. @param {string} route */
+  list(route, id = this.id) {
+    return this.session.list(`/v1/patients/${id}/${route}?limit=200`);
+  }
+
+  /** Returns a list for the whole person. @param {string} route */
+  listAll(route) {
+    return this.gather((id) => this.list(route, id));
   }
 
   /** Returns the identity changes that the user may see, newest first. */
   async changes() {
     const isShown = this.sees("consent") || this.appointment.guardian;
-    return isShown ? (await this.list("identity-changes")).reverse() : [];
+    const found = isShown ? (await this.list("identity-changes")).reverse() : [];
+    if (found.some(({ change }) => change.kind === "join" || change.undoes_join))
+      await loadPart("links");
+    return found;
   }
 
-  /** @param {{kind: string, status: string}} change */
-  mayObjectTo({ kind, status }) {
+  /** @param {any} change */
+  mayObjectTo({ kind, status, patients, undoes_join }) {
+    // An ID that is merged with the card has no say in the card's joins.
+    if (undoes_join || (kind === "join" && this.governed.some(({ id }) => id === patients[1])))
+      return false;
     const isParty = this.appointment?.guardian ?? true;
     return isParty && kind !== "first_keys" && ["proposed", "waiting"].includes(status);
   }
@@ -73,18 +115,25 @@ export class Patient {
    * Returns a page of the access log, newest first.
    * @param {number} limit @returns {Promise<{items: any[], next: string | null}>}
    */
-  accesses(limit, after = "") {
-    return this.session.get(
-      `/v1/patients/${this.id}/accesses?order=newest&limit=${limit}${after && `&after=${after}`}`,
-    );
+  async accesses(limit, after = "") {
+    // A cursor stands for a time, so it applies to every ID.
+    const query = `order=newest&limit=${limit}${after && `&after=${after}`}`;
+    let hasMore = false;
+    const all = await this.gather(async (id) => {
+      const { items, next } = await this.session.get(`/v1/patients/${id}/accesses?${query}`);
+      hasMore ||= Boolean(next);
+      return items;
+    });
+    const items = all.sort((a, b) => (a.id.slice(32) < b.id.slice(32) ? 1 : -1)).slice(0, limit);
+    return { items, next: hasMore || all.length > limit ? items.at(-1).id : null };
   }
 
   /**
    * Returns the member that registered the patient, or its successor.
    * @returns {Promise<string>}
    */
-  async hospital() {
-    const { organization } = (await this.session.get(`/v1/principals/${this.id}`)).principal;
+  async hospital(id = this.id) {
+    const { organization } = (await this.session.get(`/v1/principals/${id}`)).principal;
     return this.session.actingFor(organization) ?? organization;
   }
 
@@ -95,12 +144,18 @@ export class Patient {
 
   /**
    * Returns readers' names by note hash. Unreadable notes are skipped, since the role is known.
-   * @param {(string | null)[]} hashes @returns {Promise<Record<string, string | undefined>>}
+   * @param {any[]} items Consents, accesses or entries.
+   * @returns {Promise<Record<string, string | undefined>>}
    */
-  async names(hashes) {
-    const opened = [...new Set(hashes)]
-      .filter((hash) => hash !== null)
-      .map(async (hash) => [hash, await this.note(hash).catch(() => undefined)]);
+  async names(items) {
+    const owners = new Map(
+      items.map((it) => [(it.grantee ?? it.reader ?? it.writer).name, it.owner]),
+    );
+    owners.delete(null);
+    const opened = [...owners].map(async ([hash, owner]) => [
+      hash,
+      await this.note(hash, owner).catch(() => undefined),
+    ]);
     return Object.fromEntries(await Promise.all(opened));
   }
 
@@ -108,13 +163,18 @@ export class Patient {
    * Submits `action` with an optional note, sealed to the patient, its author and `members`.
    * @param {Action} action @param {string} noteText @param {string[]} members
    */
-  async submitWithNote(action, noteText, members) {
+  async submitWithNote(action, noteText, members, owner = this.id) {
     const { session } = this;
     if (!noteText.trim()) return session.submit([action]);
-    const recipients = await session.recipients([this.id, session.wallet.principal, ...members]);
+    const recipients = await session.recipients([
+      this.id,
+      owner,
+      session.wallet.principal,
+      ...members,
+    ]);
     const { raw, hash } = await (
       await notesModule()
-    ).sealNote(session, noteText, this.id, recipients);
+    ).sealNote(session, noteText, owner, recipients);
     return session.submit([{ ...action, note: hash }], { attachments: [raw] });
   }
 
@@ -154,11 +214,6 @@ export async function patientsOf(session) {
           !hasEnded(it, nowMs) && it.valid_from_ms <= Math.max(nowMs, it.appointed_ms),
       )
       .map(({ patient, appointment }) => new Patient(session, patient, appointment));
-    if (own.length && others.length) {
-      const { same_person } = await session.get(`/v1/patients/${principal}/identity`);
-      own[0].merged = others.filter(({ id }) => same_person.includes(id));
-      for (const each of own[0].merged) each.isMerged = true;
-    }
     return own.concat(others);
   } catch (error) {
     // The user's own record is available offline.

@@ -30,8 +30,11 @@ export default patientPage({
 
 /** @param {Patient} patient */
 async function load(patient) {
-  const [found, appointed] = await Promise.all([patient.list("consents"), patient.list("proxies")]);
-  const names = await patient.names(found.map(({ grantee }) => grantee.name));
+  const [found, appointed] = await Promise.all([
+    patient.listAll("consents"),
+    patient.listAll("proxies"),
+  ]);
+  const names = await patient.names(found);
   // An app's name is sealed to the patient only after its first read.
   const isNameMissing = found.some(({ grantee }) => grantee.is_app && !names[grantee.name]);
   /** @type {{apps: {id: string, name: string}[]}} */
@@ -88,7 +91,7 @@ function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
     ${offer(t("patient.permissions.block"), BlockForm)}
     <h2>${t("patient.proxies.heading")}</h2>
     ${!proxies.length && html`<p>${t("patient.proxies.none")}</p>`}
-    ${proxies.map((each) => html`<${Appointment} key=${each.id} ...${{ ...each, parts, view }} />`)}
+    ${proxies.map((each) => html`<${Appointment} key=${each.id + each.owner} ...${{ ...each, parts, view }} />`)}
     ${
       !patient.appointment &&
       html`<div class="actions">
@@ -143,14 +146,18 @@ function Consent({ each, permissions, parts, view: { patient, done } }) {
   // An app has one permission for each time that it was connected.
   const ofApp = permissions.filter(({ grantee }) => grantee.clinician === each.grantee.clinician);
   async function end() {
-    await patient.session.submit(revocations(kind === "app" ? ofApp : [each]));
+    await patient.session.submit(
+      revocations(kind === "app" ? ofApp.filter(patient.mayRevoke) : [each]),
+    );
     await done(t(`patient.permissions.${kind}.ended`));
   }
   return html`<div class="notice ${effect === "permit" ? "good" : "bad"}">
     <p id=${each.id}>${sentenceOf(each, parts, "present")}</p>
     ${limits.map((text) => html`<p class="muted">${text}</p>`)}
+    ${!patient.mayRevoke(each) && html`<p class="muted">${t("links.not_ours")}</p>`}
     ${
       patient.may("consent") &&
+      patient.mayRevoke(each) &&
       html`<div class="actions">
         <${Button} kind="secondary" aria-describedby=${each.id} action=${end}
           >${t(`patient.permissions.${kind}.end`)}<//
@@ -169,7 +176,7 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
     const found = (await patient.accesses(200)).items.filter(
       ({ reader }) => reader.kind === "clinician",
     );
-    const names = await patient.names(found.map(({ reader }) => reader.name));
+    const names = await patient.names(found);
     return new Map(
       found.reverse().map(({ access, reader, logged_ms }) => [
         access.actor,
@@ -186,7 +193,10 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
     const theirs = permissions.filter(
       ({ grantee }) => grantee.clinician && grantee.organization === who,
     );
-    await patient.session.submit([...revocations(theirs), await patient.grant("deny", who)]);
+    await patient.session.submit([
+      ...revocations(theirs.filter(patient.mayRevoke)),
+      await patient.grant("deny", who),
+    ]);
     close();
     await done(t("patient.permissions.blocked"));
   }
@@ -208,31 +218,42 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
   <//>`;
 }
 
-/** @param {{id: string, appointment: any, parts: Map<string, string>, view: View}} props */
-function Appointment({ id, appointment, parts, view: { patient, done } }) {
+/** @param {{id: string, appointment: any}} proxy @param {Map<string, string>} parts */
+const proxyInWords = ({ id, appointment }, parts) =>
+  t("patient.proxies.sentence", {
+    number: shortNumber(id),
+    date: date(appointment.valid_from_ms),
+    permissions: listed(
+      appointment.permissions.map((/** @type {string} */ each) =>
+        t(`patient.proxies.permissions.${each}`),
+      ),
+    ),
+    parts: partsInWords(appointment.categories, parts),
+    until: untilInWords(appointment.valid_until_ms),
+  });
+
+/** Describes the permissions and proxies that would cross a join. @param {Patient} patient */
+export async function gainingAccess(patient) {
+  const { permissions, proxies, parts } = await load(patient);
+  return [...permissions, ...proxies]
+    .filter(({ owner }) => !owner)
+    .map((each) => (each.consent ? sentenceOf(each, parts, "present") : proxyInWords(each, parts)));
+}
+
+/** @param {{id: string, owner?: string, appointment: any, parts: Map<string, string>, view: View}} props */
+function Appointment({ id, appointment, parts, view: { patient, done }, owner = patient.id }) {
   const { session } = patient;
   async function end() {
-    await session.submit([{ type: "proxy.revoke", patient: patient.id, proxy: id }]);
+    await session.submit([{ type: "proxy.revoke", patient: owner, proxy: id }]);
     await done(t("patient.proxies.ended"));
   }
   return html`<div class="card">
-    <p id=${id}>
-      ${t("patient.proxies.sentence", {
-        number: shortNumber(id),
-        date: date(appointment.valid_from_ms),
-        permissions: listed(
-          appointment.permissions.map((/** @type {string} */ each) =>
-            t(`patient.proxies.permissions.${each}`),
-          ),
-        ),
-        parts: partsInWords(appointment.categories, parts),
-        until: untilInWords(appointment.valid_until_ms),
-      })}
-    </p>
+    <p id=${owner + id}>${proxyInWords({ id, appointment }, parts)}</p>
+    ${owner !== patient.id && html`<p class="muted">${t("links.not_ours")}</p>`}
     ${
-      [patient.id, id].includes(session.wallet.principal) &&
+      [owner, id].includes(session.wallet.principal) &&
       html`<div class="actions">
-        <${Button} kind="secondary" aria-describedby=${id} action=${end}
+        <${Button} kind="secondary" aria-describedby=${owner + id} action=${end}
           >${t("patient.proxies.end")}<//
         >
       </div>`

@@ -30,7 +30,7 @@ export default patientPage({
  * @param {Patient} patient
  */
 async function load(patient) {
-  const plans = await patient.list("careplans");
+  const plans = await patient.listAll("careplans");
   const entries = plans.length ? await entriesOf(patient) : [];
   const later = entries.filter(
     ({ label, record }) => label.kind === "CarePlan" && record.version > 1,
@@ -59,13 +59,13 @@ async function citationOf(patient, entry) {
   return found?.extension?.[0]?.valueString;
 }
 
-/** @param {{id: string, plan: any, entry?: Entry, view: View}} props */
-function Plan({ id, plan, entry, view: { patient, done } }) {
+/** @param {{id: string, plan: any, entry?: Entry, owner?: string, view: View}} props */
+function Plan({ id, plan, entry, owner, view: { patient, done } }) {
   const who = patient.session.nameOf(plan.organization);
   /** @param {string} answer */
   async function respond(answer, noteText = "", close = () => {}) {
     const action = { type: "careplan.respond", plan: id, version: plan.version, answer };
-    await patient.submitWithNote(action, noteText, [plan.organization]);
+    await patient.submitWithNote(action, noteText, [plan.organization], owner);
     close();
     await done(t("patient.plan.sent", { who }));
   }
@@ -92,7 +92,7 @@ function Plan({ id, plan, entry, view: { patient, done } }) {
     </h2>
     ${entry ? html`<${OpenedEntry} ...${{ patient, entry }} />` : html`<p>${t("patient.plan.unreadable", { who })}</p>`}
     ${plan.answer && html`<p><strong>${t(`patient.plan.answers.${plan.answer}`, { date: date(plan.answered_ms) })}</strong></p>`}
-    <${Note} patient=${patient} hash=${plan.note} />
+    <${Note} patient=${patient} hash=${plan.note} owner=${owner} />
     ${
       patient.may("care") &&
       html`<${Reveal} label=${t("patient.plan.ask")} form=${question}>

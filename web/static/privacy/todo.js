@@ -168,7 +168,8 @@ const correction = ({ principal, signed_ms }) =>
 /** @param {CaseProps} props */
 function Change(props) {
   const { session, succeed, item } = props;
-  const { kind, status, patients, proposer, records, organization, withdrawal } = item.change;
+  const { status, patients, proposer, records, organization, withdrawal } = item.change;
+  const kind = item.change.undoes_join ? "undo" : item.change.kind;
   const hasSetKeys = kind === "first_keys" && status === "waiting";
   // Only the proposer's own gateway knows their name.
   const { data: named } = useLoad(() =>
