@@ -79,9 +79,9 @@ def test_two_cards_sign_and_the_first_covers_both_until_the_join_is_undone(
     ask = ("access", "request", "--patient", guest.id, "--category", "emergency-summary")
     guest.do(guest.doctor, *ask, "--note-file", "-", stdin="For the operation")
     shows(phone, "For the operation")
-    phone.locator("section", has_text="For the operation").get_by_role("button").last.click()
+    press(phone, "Choose what they may see")
     expect(phone.get_by_label("Emergency card", exact=True)).to_be_checked()
-    phone.locator("form [type=submit]").click()
+    press(phone, "Allow")
     shows(phone, "Nothing is waiting")
     go(phone, "My record")
     shows(phone, "Sprained ankle", "amoxicillin", "opens only with that card")
@@ -146,6 +146,8 @@ def test_commands_cover_a_joined_id_until_the_card_is_recovered(
         assert "Sprained ankle" in str(guest.do(who, "record", "get", guest.record))
         for command in ("record list", "access log", "access requests"):
             assert guest.id in str(patient.run_about(who, *command.split()))
+    patient.do("consent", "grant", "hospital-a", "--category", "general")
+    assert "Sprained ankle" in str(guest.do("hospital-a", "record", "get", guest.record))
     emergency = ("emergency", "open", "--patient", guest.id, "--note-file", "-")
     assert guest.do(guest.doctor, *emergency, stdin="Unconscious")["patient"] == patient.id
 
