@@ -29,6 +29,7 @@ from ledger.records.erasure_requests import (
 )
 from ledger.records.erasure_scope import START, Found, walk_scope
 from ledger.records.legal_holds import holds_on, last_lifted_ms
+from ledger.records.moves import erase_in_copies
 from ledger.records.scopes import check_open, close, finish_erasure, is_record_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import (
@@ -264,6 +265,9 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
             if TOMBSTONE.get(request.state, digest) is None:
                 set_tombstone(request, digest, TombstoneEntry(erasure))
                 hashes += 1
+        if found.hashes and isinstance(found.entry, RecordEntry):
+            versions = (found.entry.version,)
+            hashes += erase_in_copies(request, found.record, versions, TombstoneEntry(erasure))
         if entry.records or entry.category:  # Otherwise, the request covers all files anyway.
             files += _remaining_files(request, entry, found)
         walk, cost = found.walk, cost + 1 + len(found.files)

@@ -1,7 +1,7 @@
 """Rules for moving records after a separation (invariant 17 of docs/ledger.md). Moving a
 record requires reading it, which is logged as an access by the person who proposed that change."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from chain.errors import Rejected
 from ledger.access.decision import Actor, decide, is_restricted, target_of
@@ -10,10 +10,18 @@ from ledger.ids import owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_record_erased, set_tombstone
 from ledger.request import Request
-from ledger.schema.care import ERASED_RECORD, TombstoneEntry
+from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.consent import ACCESS, AccessedContent
 from ledger.schema.identity_change import IDENTITY_CHANGE, IdentityChangeEntry
-from ledger.schema.person import MOVE_VERSIONS_MAX, MOVED, MovedEntry, RecordMove
+from ledger.schema.person import (
+    COPIES,
+    MOVE_VERSIONS_MAX,
+    MOVED,
+    UNFINISHED_COPIES_MAX,
+    CopiesEntry,
+    MovedEntry,
+    RecordMove,
+)
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
@@ -75,13 +83,51 @@ def move(request: Request, action: RecordMove) -> None:
     if is_taken or is_unfinished_copy(request.state, action.record):
         raise Rejected("record.not_copied", "to")
     if not is_whole:
-        MOVED.put(request.state, action.to, entry=MovedEntry(action.record, None, 0))
+        _mark_copy(request, action, new)
         return
     if is_restricted(request.state, action.record) and not is_restricted(request.state, action.to):
         raise Rejected("record.restricted", "to")
     moved = MovedEntry(action.record, request.block.timestamp_ms, old.version)
-    _erase_versions(request, action, old, moved)
     ERASED_RECORD.put(request.state, action.record, entry=TombstoneEntry(action.to))
+    _erase_versions(request, action, old, moved)
+
+
+def _mark_copy(request: Request, action: RecordMove, new: RecordEntry) -> None:
+    """Marks the record whose latest version is `new` as an unfinished copy."""
+    state = request.state
+    copies = _copies_of(state, action.record)
+    if action.to in copies:
+        return
+    first = RECORD_VERSION.get(state, action.to, 1) or new
+    # A copy is hidden and is erased with its original, so an older record must not pose as one.
+    if first.timestamp_ms != request.block.timestamp_ms or len(copies) == UNFINISHED_COPIES_MAX:
+        raise Rejected("record.not_copied", "to")
+    COPIES.put(state, action.record, entry=CopiesEntry((*copies, action.to)))
+    MOVED.put(state, action.to, entry=MovedEntry(action.record, None, 0))
+
+
+def _copies_of(state: EntryReader, record: bytes) -> tuple[bytes, ...]:
+    entry = COPIES.get(state, record)
+    return () if entry is None else entry.records
+
+
+def erase_in_copies(
+    request: Request, record: bytes, versions: Sequence[int], tombstone: TombstoneEntry
+) -> int:
+    """Erases these `versions` of `record` in its unfinished copies, and returns their number."""
+    state, count = request.state, 0
+    for copy in _copies_of(state, record):
+        if not is_unfinished_copy(state, copy):
+            continue
+        if is_record_erased(state, record):
+            ERASED_RECORD.put(state, copy, entry=tombstone)
+        for version in versions:
+            entry = RECORD_VERSION.get(state, copy, version) or RECORD.get(state, copy)
+            content = entry.content if entry and entry.version == version else None
+            if content is not None and TOMBSTONE.get(state, content.ciphertext) is None:
+                set_tombstone(request, content.ciphertext, tombstone)
+                count += 1
+    return count
 
 
 def _erase_versions(
@@ -91,11 +137,13 @@ def _erase_versions(
     if is_held(request.state, owner_of(action.record), None, request.member):
         raise Rejected("erasure.on_hold", "record")
     left = max(0, moved.unerased - MOVE_VERSIONS_MAX)
-    for version in range(left + 1, moved.unerased + 1):
+    versions = range(left + 1, moved.unerased + 1)
+    for version in versions:
         entry = RECORD_VERSION.get(request.state, action.record, version) or old
         if entry.content is not None:
             set_tombstone(request, entry.content.ciphertext, TombstoneEntry(action.to))
     MOVED.put(request.state, action.to, entry=MovedEntry(moved.record, moved.moved_ms, left))
+    erase_in_copies(request, action.record, versions, TombstoneEntry(action.to))
 
 
 def _check_logged(

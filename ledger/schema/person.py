@@ -11,6 +11,8 @@ from ledger.schema.table import Table, binary
 
 MOVE_VERSIONS_MAX: Final = 128
 """The maximum number of versions that one step of a move erases."""
+UNFINISHED_COPIES_MAX: Final = 4
+"""The maximum number of patients to whom a move of one record can begin."""
 MOVED_RECORDS_MAX: Final = 1_024
 MovedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=MOVED_RECORDS_MAX)]
 """A sorted list of distinct records that a separation moves."""
@@ -118,7 +120,15 @@ class MovedEntry(Record, frozen=True):
     unerased: Unsigned
 
 
+class CopiesEntry(Record, frozen=True):
+    """The copies begun of a record. It has several only if a move was abandoned for another."""
+
+    records: Annotated[tuple[RecordId, ...], Meta(max_length=UNFINISHED_COPIES_MAX)]
+
+
 PATIENT_LINKS: Final = Table("patient-links/", PatientLinksEntry, binary("patient"))
 """Links between patients that were merged, separated or joined."""
 MOVED: Final = Table("moved-record/", MovedEntry, binary("record"))
 """The id that each record had before a separation moved it to another patient."""
+COPIES: Final = Table("record-copies/", CopiesEntry, binary("record"))
+"""The copies that were begun of each record that moves in several steps."""

@@ -20,6 +20,7 @@ from ledger.access import patient_queries
 from ledger.access.decision import author_of
 from ledger.access.patient_queries import key_grant_cursor
 from ledger.ids import owner_of
+from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.record import CATEGORY, RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
@@ -76,6 +77,8 @@ async def list_records(call: Call) -> Page[RecordPreview]:
         page = scan_page(query, limit, is_wanted if category or author else None)
         items = []
         for record, entry in page.items:
+            if is_unfinished_copy(view, record):
+                continue
             erased = is_record_erased(view, record)
             writer = describe_principal(view, owner, entry.actor, entry.organization)
             items.append(RecordPreview(record, entry, erased, None, None, writer))
@@ -171,6 +174,8 @@ def describe_principal(
 
 
 async def _may_see_versions(call: Call, record: bytes, *versions: RecordEntry) -> bool:
+    if await read_state(call, lambda state: is_unfinished_copy(decoded(state), record)):
+        return False
     author = author_of(record, versions[0]) if versions else None
     return await may_see(call, owner_of(record), category=_category_of(*versions), author=author)
 

@@ -21,6 +21,7 @@ from ledger.schema.record import RECORD
 from ledger.state import decoded
 from storage.errors import AttachmentErased
 from tests.gateway.http.harness import Harness, hospital, observation, settled, transaction
+from tests.gateway.http.helpers import erase
 from tests.gateway.http.patients import (
     ROUTES,
     agree,
@@ -408,6 +409,42 @@ async def test_long_history_moves_in_steps(harness: Harness, count: int, is_dele
     assert sorted(copies) == [(1, False), (count + is_deleted, is_deleted)]
     originals = ciphertexts(queries.record_versions(state, bytes.fromhex(long), count))
     assert not any(map(harness.solo.attachments.has, originals))
+
+
+@pytest.mark.parametrize("extent", ["record", "category", "patient"])
+async def test_unfinished_copy_is_hidden_and_erased_with_its_original(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, extent: str
+) -> None:
+    a, (father, _, made) = harness.a, await shared(harness)
+    await rewrite(a, made["son"], observation(f"Patient/{father}"), 5)
+    monkeypatch.setattr(repairs, "_CHUNK_VERSIONS", 2)
+    body = {"patient": father[:32], "other": None, "records": [made["son"]]}
+    proposed = (await repair(harness, "separate", body)).document
+    write, paused, resumed = a.gateway.writer.write, asyncio.Event(), asyncio.Event()
+
+    async def pausing(*arguments: Any, **more: Any) -> None:
+        await write(*arguments, **more)
+        paused.set()
+        await resumed.wait()
+
+    monkeypatch.setattr(a.gateway.writer, "write", pausing)
+    await approve(harness, proposed["change"])
+    await agree(harness, proposed["change"])
+    await paused.wait()
+    state, old = harness.solo.store.state, bytes.fromhex(made["son"])
+    ((copy, _),) = RECORD.scan(state, bytes.fromhex(proposed["other"]))
+    copied = list(ciphertexts(queries.record_versions(state, copy, 5)))
+    assert [*map(harness.solo.attachments.has, copied)] == [True, True]
+    one = f"{a.runner.url}/v1/records/{copy.hex()}"
+    urls = one, f"{one}/versions", f"{a.runner.url}/v1/patients/{proposed['other']}/records"
+    seen = [await a.get(each, who="service") for each in urls]
+    category = queries.record(state, old).content.category if extent == "category" else None
+    await erase(harness, old[:16], old if extent == "record" else None, category)
+    resumed.set()
+    await harness.settled()
+    assert not any(map(harness.solo.attachments.has, copied))
+    assert (seen[0].status, seen[1].status, seen[2].document["items"]) == (404, 404, [])
+    assert not a.gateway.failures.document()["count"]
 
 
 async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
