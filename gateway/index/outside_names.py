@@ -19,7 +19,7 @@ from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.core.marks import Marks
 from gateway.database import Primary
 from gateway.database.errors import DamagedRow
-from gateway.fhir.demographics import Demographics, issued_by
+from gateway.fhir.demographics import Demographics, format_number, issued_by
 from gateway.fhir.identity import PATIENT_ALIAS
 from gateway.fhir.names import KEY_SYSTEM, PARENT
 from gateway.fhir.search.entry import Entry, Token
@@ -235,11 +235,19 @@ class OutsideNames(BlockConsumer):
         ids = person_of(state, owner).merged(owner)
         patients = dict(it for each in ids for it in self._index.persons.patients_of(each))
         numbers = self.numbers(patients.values())
+        deleted = dict(it for each in ids for it in self._index.names_of_deleted(each).items())
+        of_deleted_patients = (
+            format_number(system, value.strip())
+            for record, entry in deleted.items()
+            if entry.type == "Patient" and record in erased
+            for system, value in entry.tokens["identifier"]
+        )
         lost = {
             each
-            for each in numbers
+            for each in numbers | issued_by(of_deleted_patients, self._systems)
             if all(is_erased_record(state, it) for it in self.holders(each))
         }
+        numbers |= lost  # A deleted Patient's other numbers may belong to someone else by now.
         yield from ((self._hash("number", each), Extent.PATIENT) for each in lost)
         person: list[bytes | str] = [
             *numbers,
@@ -248,7 +256,8 @@ class OutsideNames(BlockConsumer):
         # The person's other records may be erased later, when these numbers are no longer known.
         records = [it for each in ids for it in self._own_records(state, each)] if lost else erased
         for part in _batches(list(records)):
-            for record, entry in self._index.entries(part).items():
+            entries = self._index.entries(part) | {it: deleted[it] for it in part if it in deleted}
+            for record, entry in entries.items():
                 extent = erased.get(record, Extent.PATIENT)
                 if entry.type == "Patient":
                     continue

@@ -76,7 +76,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 @dataclass(frozen=True, slots=True, repr=False)
 class IndexItem:
     """A decrypted record version to index. `resource` is None if the content is not FHIR, which the
-    index remembers to avoid decrypting it again."""
+    index remembers to avoid decrypting it again. `size` is the content's length in bytes."""
 
     record: bytes
     version: int
@@ -84,6 +84,7 @@ class IndexItem:
     author: bytes
     updated_ms: int
     resource: dict[str, Value] | None
+    size: int | None = None
 
 
 def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
@@ -96,6 +97,7 @@ def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
         author_of(record, entry),
         entry.timestamp_ms,
         _resource(content),
+        len(content),
     )
 
 
@@ -171,6 +173,18 @@ class RecordIndex:
         known = self.known([record]).get(record)
         return known.type if known is not None and known.type else None
 
+    def has_other_size(self, record: bytes, version: int, size: int) -> bool:
+        """Returns whether this version of `record` is known not to be `size` bytes long without its
+        padding. Does not check permissions."""
+        with self._database.reading() as rows:
+            return self._index.has_other_size(rows, record, version, size)
+
+    def names_of_deleted(self, owner: bytes) -> dict[bytes, Entry]:
+        """Returns the last identifiers and date of each record of `owner` that this organization
+        has deleted. A later erasure must remember them. Does not check permissions."""
+        with self._database.reading() as rows:
+            return self._index.names_of_deleted(rows, owner)
+
     def with_suffix(self, suffixes: Sequence[bytes]) -> list[bytes]:
         """Returns the indexed record IDs that end with one of `suffixes`, which are hashes of
         client-assigned ids. Does not check permissions."""
@@ -234,9 +248,10 @@ class RecordIndex:
             extracted = [
                 (each, _listing(state, each, members[each.author], extractor)) for each in items
             ]
+        withdrawn = set(outdated)
         # Read the state inside the transaction, so that any erasure not seen here runs afterward.
         with self._database.writing() as rows, self._chain.snapshot() as state:
-            current = [each for each in extracted if _is_current(state, each[0])]
+            current = [it for it in extracted if _is_current(state, it[0], withdrawn)]
             listings = [listing for _, listing in current]
             groups = self.visibility.groups(rows, {each.group for each in listings})
             self._index.add(rows, listings, groups)
@@ -284,7 +299,10 @@ class RecordIndex:
                     self.persons.forget(owner_of(record), record)
                 if entry is None or known is None or entry.version <= known.version:
                     continue
-                self._index.withdraw(rows, known)
+                if entry.retracted and entry.organization == self._chain.member:
+                    self._index.withdraw_keeping_names(rows, known)
+                else:
+                    self._index.withdraw(rows, known)
                 last = entry.version if entry.retracted else 0
                 self._index.set_history(rows, record, _history(state, record, known.category, last))
 
@@ -397,7 +415,7 @@ class RecordIndex:
         size, key_of = 0, cache(self.key_of)
         for record, entry in records:
             if size >= BATCH_BYTES:
-                self.add(items)
+                self.add(items, [each.record for each in items if each.record in outdated])
                 items, size = [], 0
             key = key_of(name_of(record, entry))
             if key is None:
@@ -425,7 +443,14 @@ class RecordIndex:
                 if entry is None or (known and known.version == entry.version and not force):
                     continue
                 is_ours = self._is_ours(state, record, entry)
-                if known.searchable if known else is_ours and entry.retracted:
+                is_own_deletion = entry.retracted and entry.organization == self._chain.member
+                if is_own_deletion and (force or not known or known.version < entry.version - 1):
+                    # The last content is indexed and withdrawn at once, which keeps its names.
+                    outdated.append(record)
+                    last = queries.record_version(state, record, entry.version - 1)
+                    if last is not None and not is_record_erased(state, record):
+                        wanted.append((record, last))
+                elif known.searchable if known else is_ours and entry.retracted:
                     outdated.append(record)
                 if is_ours and not entry.retracted:
                     wanted.append((record, entry))
@@ -438,13 +463,16 @@ class RecordIndex:
         return queries.organization_of_owner(state, owner_of(record)) is not None
 
 
-def _is_current(state: DecodedState, item: IndexItem) -> bool:
+def _is_current(state: DecodedState, item: IndexItem, withdrawn: Collection[bytes]) -> bool:
     """Returns False if `item` must not be indexed, because it was replaced or erased after
-    decryption, or is an earlier version of a record that is being moved."""
+    decryption, or is an earlier version of a record that is being moved. The version before a
+    deletion counts as current for the records that are about to be `withdrawn`."""
     entry = queries.record(state, item.record)
+    if entry is None:
+        return False
+    is_deleted = entry.retracted and item.record in withdrawn
     return (
-        entry is not None
-        and entry.version == item.version
+        item.version == (entry.version - 1 if is_deleted else entry.version)
         and not is_record_erased(state, item.record)
         and not is_unfinished_copy(state, item.record)
     )
@@ -488,7 +516,7 @@ def _listing(
     move = MOVED.get(state, item.record)
     moved = move is not None and move.moved_ms == item.updated_ms
     version = item.record, item.version, item.category, item.author, item.updated_ms
-    return SearchItem(*version, entry, public=public, moved=moved)
+    return SearchItem(*version, entry, public=public, moved=moved, size=item.size)
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:

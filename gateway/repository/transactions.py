@@ -300,7 +300,7 @@ class Transaction:
         return await self._context.in_thread(cited)
 
     def _compared_by_size(self, update: _Change, stored: RecordEntry) -> _Change:
-        """Sets `may_be_unchanged` if `update` has the padded size of the `stored` version. A caller
+        """Sets `may_be_unchanged` if `update` may be as long as the `stored` version. A caller
         without a read scope may compare only what they wrote themselves."""
         chain, caller = self._store.chain, self._context.caller
         may_compare = (
@@ -308,6 +308,10 @@ class Transaction:
         )
         size = chain.content_size(stored)
         is_alike = not update.moves and size == sealed_size(len(update.content))
+        # Most records have the same padded size, so the index is asked about the exact length.
+        is_alike = is_alike and not self._store.record_index.has_other_size(
+            update.record, stored.version, len(update.content)
+        )
         return replace(update, may_be_unchanged=may_compare and is_alike)
 
     async def _drop_unchanged(self) -> None:
@@ -575,11 +579,8 @@ class Transaction:
             target, resource = targets[each.record], each.step.resource
             assert target is not None, "a committed record is missing from the state"
             assert resource is not None, "a written resource must have content"
-            item.append(
-                IndexItem(
-                    each.record, each.version, target.category, target.author, updated_ms, resource
-                )
-            )
+            version = each.record, each.version, target.category, target.author, updated_ms
+            item.append(IndexItem(*version, resource, len(each.content)))
         return item
 
 

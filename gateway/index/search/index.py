@@ -6,6 +6,7 @@ The index has each record's current version. Methods run in the caller's databas
 import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
 from typing import Final, NamedTuple
@@ -92,6 +93,11 @@ class Index:
                 )
         return found
 
+    def has_other_size(self, rows: Rows, record: bytes, version: int, size: int) -> bool:
+        """Returns whether this version of `record` is known not to be `size` bytes long."""
+        select = "SELECT 1 FROM resource WHERE record = ? AND version = ? AND size <> ?"
+        return bool(rows.all(select, (record, version, self.keys.size(record, version, size))))
+
     def with_suffix(self, rows: Rows, suffixes: Sequence[bytes]) -> list[bytes]:
         """Returns the ids of this organization's records, even deleted ones, that end in one of
         `suffixes`. A suffix is the keyed hash of a client-assigned id."""
@@ -172,7 +178,10 @@ class Index:
             what = (listing.record, listing.id, resource_type)
             whose = (listing.category, listing.author, int(listing.public))
             when = (int(listing.moved), stamp)
-            new["resource"].append((number, *what, *whose, listing.version, digits, group, *when))
+            size = listing.size and self.keys.size(listing.record, listing.version, listing.size)
+            new["resource"].append(
+                (number, *what, *whose, listing.version, digits, group, *when, size)
+            )
         for table, values in new.items():
             _insert(rows, table, values)
 
@@ -201,8 +210,30 @@ class Index:
             rows.run(f"DELETE FROM {table} WHERE id = ?", (known.id,))
         rows.run("UPDATE resource SET has = NULL WHERE id = ?", (known.id,))
 
-    def _delete(self, rows: Rows, known: IndexedRecord) -> None:
+    def withdraw_keeping_names(self, rows: Rows, known: IndexedRecord) -> None:
+        """Withdraws a deleted record, but keeps its identifiers and date for `names_of_deleted`."""
+        kept: list[Values] = []
+        if known.searchable:
+            with suppress(DamagedRow):  # A deletion must not fail. A rebuild restores the names.
+                names = _only_names(self.entry(rows, known.id))
+                kept.append((known.id, self._pack(ENTRY.encode(names))))
         self.withdraw(rows, known)
+        _insert(rows, "entries", kept)
+
+    def names_of_deleted(self, rows: Rows, owner: bytes) -> dict[bytes, Entry]:
+        """Returns what `withdraw_keeping_names` has kept of each record of `owner`."""
+        found = rows.all(
+            "SELECT r.record, e.entry FROM resource r CROSS JOIN entries e"
+            " WHERE r.record BETWEEN ? AND ? AND r.has IS NULL AND e.id = r.id",
+            records_of(owner),
+        )
+        return {record: self.unpack(stored) for record, stored in found}
+
+    def _delete(self, rows: Rows, known: IndexedRecord) -> None:
+        if known.searchable:
+            self.withdraw(rows, known)
+        else:
+            rows.run("DELETE FROM entries WHERE id = ?", (known.id,))
         rows.run("DELETE FROM resource WHERE id = ?", (known.id,))
 
     def _terms(self, rows: Rows, number: int) -> list[Values]:
@@ -265,6 +296,12 @@ class Index:
                 rows.run(f"DELETE {merged}", (number,))
                 _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
                 stamp_row(rows, number)
+
+
+def _only_names(entry: Entry) -> Entry:
+    tokens = {"identifier": entry.tokens.get("identifier", ())}
+    dates = {"date": entry.dates.get("date", ())}
+    return Entry(entry.type, "", tokens, {}, dates, {}, {}, {}, {}, (), ())
 
 
 def _decompressed(stored: bytes) -> Entry:

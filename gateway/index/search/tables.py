@@ -36,7 +36,7 @@ SCHEMA: Final = Derived(
         (
             "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
             " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
-            " grp bigint, moved bigint, stamp bigint)"
+            " grp bigint, moved bigint, stamp bigint, size bigint)"
         ),
         "CREATE INDEX resource_stamp ON resource (stamp)",
         "CREATE UNIQUE INDEX resource_record ON resource (record)",
@@ -155,6 +155,10 @@ class Keys:
         """Returns the preferred row id for the version of `record` written at `updated_ms`. Another
         record may already have that id."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
+
+    def size(self, record: bytes, version: int, size: int) -> int:
+        """Returns the hash of a version's exact length, which could reveal a test result."""
+        return self._hash("size", record, str(version), str(size))
 
     def type(self, resource_type: str) -> int:
         """Returns the index hash under which all resources of a type are listed."""

@@ -253,3 +253,28 @@ async def test_import_keeps_updating_a_patient_who_has_returned(
     for each in (observation("Patient/1", id="a", effectiveDateTime=today(ward)), undated):
         importer.write("b.ndjson", [each])
         assert await importer.counts() == {"created": 1, "existing": 1}
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+@pytest.mark.parametrize("kind", ["record", "patient", "deleted patient"])
+async def test_replay_does_not_revive_what_was_deleted_and_then_erased(
+    ward: Ward, kind: str, is_rebuilt: bool
+) -> None:
+    liz = await register(ward)
+    await ward.accept(adt("A31", 1, LIZ, "", PENICILLIN))
+    (allergy,) = await ward.stored("AllergyIntolerance")
+    urls = [f"/AllergyIntolerance/{allergy['id']}", f"/Patient/{liz.hex()}"]
+    for url in urls if kind == "deleted patient" else urls[:1]:
+        assert (await ward.harness.a.ask("DELETE", url, who="service")).status == 204
+    if is_rebuilt:
+        wallets = ward.path / ward.harness.a.member / "patients"
+        saved = copytree(wallets, ward.path / "saved")
+        await ward.restart(lose_database=True)
+        copytree(saved, wallets, dirs_exist_ok=True)
+        await ward.harness.settled()
+    await erase(ward.harness, liz[:16], bytes.fromhex(allergy["id"]) if kind == "record" else None)
+    await ward.harness.settled()
+    before = ward.versions()
+    update = sent_today(ward, adt("A31", 2, LIZ, "", PENICILLIN))
+    assert await ward.send(update) == "AA hl7v2.erased"
+    assert ward.versions() == before

@@ -92,3 +92,21 @@ async def test_writes_reveal_nothing_to_callers_who_may_not_read(harness: Harnes
     assert (await harness.a.put(path, liz)).status == 403
     assert (await harness.a.put(path, liz, **callers[1])).headers["ETag"] == 'W/"2"'
     assert harness.accesses(owner) == []
+
+
+@pytest.mark.parametrize("is_reindexed", [False, True])
+@pytest.mark.parametrize(("text", "reads"), [("positive!", 0), ("negative", 1)])
+async def test_update_is_a_read_only_if_it_has_the_stored_length(
+    harness: Harness, text: str, reads: int, is_reindexed: bool
+) -> None:
+    liz, _ = await created(harness, patient("Liz"))
+    path, result = await created(harness, observation(liz[1:], code={"text": "positive"}))
+    await harness.settled()
+    if is_reindexed:
+        await harness.a.gateway.record_index.rebuild()
+    chain = harness.a.gateway.chain
+    before = chain.tip().height
+    reply = await harness.a.put(path, result | {"code": {"text": text}})
+    assert reply.document["meta"]["versionId"] == "2"
+    assert len(harness.accesses(bytes.fromhex(result["id"])[:16])) == reads
+    assert reads or chain.tip().height == before + 1
