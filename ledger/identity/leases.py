@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.identity.principals import add_staff
+from ledger.identity.principals import add_staff, leased_staff
 from ledger.request import Request, check_purpose, valid_keys
 from ledger.schema.identity import (
     DELEGATION,
@@ -49,10 +49,13 @@ def lease(request: Request, action: KeyLease) -> None:
     member, generation = request.principal.organization, request.principal.generation
     # These users have no lasting encryption key, so their organization decrypts for them.
     encryption_key = organization_of(request.state, member).encryption_key
+    roles = action.other_roles
+    if any(each.blocked for each in leased_staff(request, roles).values()):
+        raise Rejected("principal.blocked", "other_roles")
     before = PRINCIPAL.get(request.state, action.principal)
     if before is None:
         entry = PrincipalEntry(member, action.kind, (leased,), encryption_key, generation)
-        add_staff(request.state, action.principal, entry)
+        add_staff(request.state, action.principal, replace(entry, other_roles=roles))
         return
     if not may_lease(before, member, action.kind):
         raise Rejected("principal.exists", "principal")
@@ -61,7 +64,13 @@ def lease(request: Request, action: KeyLease) -> None:
     kept = set(valid_keys(request.state, before, now_ms)) - {leased.public_key}
     others = [each for each in before.signing_keys if each.public_key in kept]
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
-    entry = replace(before, signing_keys=keys, encryption_key=encryption_key, generation=generation)
+    entry = replace(
+        before,
+        signing_keys=keys,
+        encryption_key=encryption_key,
+        generation=generation,
+        other_roles=roles or before.other_roles,
+    )
     PRINCIPAL.put(request.state, action.principal, entry=entry)
 
 

@@ -106,16 +106,28 @@ def block(request: Request, action: PrincipalBlock) -> None:
         if entry.gateway:
             raise Rejected("principal.is_gateway", "principal")
         entry = replace(entry, blocked=True, revoked_ms=request.block.timestamp_ms)
+        for principal, role in leased_staff(request, entry.other_roles).items():
+            PRINCIPAL.put(request.state, principal, entry=_without_leases(role))
     elif not is_blocked(request.state, entry):
         raise Rejected("principal.not_blocked", "principal")
     elif entry.leased:
-        ended = (ValidKey(entry.signing_keys[-1].public_key, 0),)
-        entry = _unblocked(request, replace(entry, signing_keys=ended))
+        entry = _unblocked(request, _without_leases(entry))
     elif entry.kind == "app":
         entry = _unblocked(request, entry)  # An app's key can neither send nor sign in.
     else:
         raise Rejected("principal.needs_new_key", "principal")
     PRINCIPAL.put(request.state, action.principal, entry=entry)
+
+
+def leased_staff(request: Request, ids: tuple[bytes, ...]) -> dict[bytes, PrincipalEntry]:
+    """Returns the entries of those `ids` that have leased keys in the sender's organization."""
+    found = ((each, PRINCIPAL.get(request.state, each)) for each in ids)
+    member = request.principal.organization
+    return {each: it for each, it in found if it and it.leased and it.organization == member}
+
+
+def _without_leases(entry: PrincipalEntry) -> PrincipalEntry:
+    return replace(entry, signing_keys=(ValidKey(entry.signing_keys[-1].public_key, 0),))
 
 
 def _unblocked(request: Request, entry: PrincipalEntry) -> PrincipalEntry:

@@ -63,6 +63,7 @@ async def start(context: RequestContext) -> web.Response:
         _types(context, inputs.values.get("_type")),
         inputs.instant("_since"),
         chain.clock.wall_ms() + LIFETIME_MS,
+        queries.term_of(chain.state, requester.principal),
     )
     if "_typeFilter" in inputs.values:  # Not an error, because some clients always send one.
         text = "_typeFilter is not supported and was ignored"
@@ -72,7 +73,7 @@ async def start(context: RequestContext) -> web.Response:
             Issue("not-supported", "export.type_filter", text, place, fix, "warning")
         )
     running = context.request.app[EXPORTS].job_of(requester.principal)
-    if running is not None and not running.is_complete:
+    if running is not None and not running.is_complete and running.term == job.term:
         text, fix = "this service's last export is still running", "wait for it, or DELETE it"
         issue = Issue("throttled", "export.running", text, ("http.request",), fix)
         raise FhirProblem(
@@ -159,11 +160,13 @@ def _job(context: RequestContext) -> Job:
     job = context.request.app[EXPORTS].job_of(_service(context))
     if job is None or job.id != context.call.arguments["id"]:
         raise _unknown()
+    if not queries.is_active(context.store.chain.state, job.requester.principal, job.term):
+        raise _unknown()
     return job
 
 
 def _unknown() -> FhirProblem:
-    text = "there is no such export or file; a job ends after a day, a restart or a new export"
+    text = "no such export or file; a job ends after a day, a restart, a block or a new export"
     return problem(404, "export.unknown", text, "http.id", fix="start a new export")
 
 
@@ -185,12 +188,12 @@ class _Files:
         context, job, lines = self._context, self._job, await self._lines(file)
         waiting: list[Listed] = []
         while waiting := [*waiting, *islice(lines, PAGE - len(waiting))]:
-            _job(context)
             if not await context.store.chain.is_current():
                 raise context.store.chain.unanswered("confirm the consents")
             count, outcomes = await self._store.reader.reopen(
                 job.requester, waiting, partial(is_included, job)
             )
+            _job(context)  # The job may have ended while the records were read.
             del waiting[:count]
             resources = ((line, self._resource(line, it)) for line, it in outcomes.items())
             yield await context.in_thread(partial(self._encode, resources))

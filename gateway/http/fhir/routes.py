@@ -128,6 +128,7 @@ def _with_conditional(route: Route) -> tuple[Route, Route]:
 
 
 _ACCEPTED: Final = ResponseSpec(202, "accepted")
+_EXPORTERS: Final = replace(fhir("r"), research=True)
 _EXPORT_ROUTES: Final = (
     *(
         replace(
@@ -137,7 +138,7 @@ _EXPORT_ROUTES: Final = (
                 name + suffix,
                 "Start a Bulk Data export",
                 as_handler(export.start, is_export=True),
-                fhir("r"),
+                _EXPORTERS,
                 (_ACCEPTED,),
                 body,
             ),
@@ -152,7 +153,7 @@ _EXPORT_ROUTES: Final = (
         "getExport",
         "Get the progress or manifest of an export",
         as_handler(export.status, is_export=True),
-        fhir("r"),
+        _EXPORTERS,
         (ResponseSpec(200, "the manifest", (Media(JSON, _OBJECT),)), _ACCEPTED),
     ),
     _route(
@@ -161,7 +162,7 @@ _EXPORT_ROUTES: Final = (
         "deleteExport",
         "End an export",
         as_handler(export.cancel, is_export=True),
-        fhir("r"),
+        _EXPORTERS,
         (_ACCEPTED,),
     ),
     _route(
@@ -170,7 +171,7 @@ _EXPORT_ROUTES: Final = (
         "downloadExport",
         "Download a file of an export",
         as_handler(export.download, lambda _: None, is_export=True),
-        fhir("r"),
+        _EXPORTERS,
         (ResponseSpec(200, "one resource per line", (Media(export.NDJSON, _OCTETS),)),),
     ),
 )

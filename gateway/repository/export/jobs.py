@@ -51,6 +51,8 @@ class Job:
     types: frozenset[str]
     since_ms: int | None
     ends_ms: int
+    term: int
+    """The service's term at the start, so that the job does not outlast a block."""
     at_ms: int = 0
     progress: str = "starting"
     is_complete: bool = False

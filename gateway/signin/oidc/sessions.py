@@ -178,8 +178,10 @@ class StaffSessions:
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
             await self._chain.in_thread(lambda: self._names.keep(principal, name))
+        roles = await chain.in_thread(lambda: self._principals(session.person.subject))
+        others = tuple(each for each in roles if each != principal)
         before = session.lease
-        session.lease = KeyLease(principal, kind, session.signing_key, until_ms)
+        session.lease = KeyLease(principal, kind, session.signing_key, until_ms, others)
         try:
             await self._chain.commit_actions(session.lease)
         except Rejected:
@@ -223,11 +225,13 @@ class StaffSessions:
     def _terms(self, subject: str) -> tuple[int, ...]:
         """Returns the term of the user's principal for each role. Raises `Blocked` if one of them
         is blocked, because the user could otherwise continue in another role."""
-        ids = [self._principal(subject, kind) for kind in get_args(LeasedKind)]
-        entries = [queries.principal(self._chain.state, each) for each in ids]
+        entries = [queries.principal(self._chain.state, each) for each in self._principals(subject)]
         if any(each and each.blocked for each in entries):
             raise Blocked
         return tuple(each.term if each else 0 for each in entries)
+
+    def _principals(self, subject: str) -> list[bytes]:
+        return [self._principal(subject, kind) for kind in get_args(LeasedKind)]
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
         """Returns the principal ID for the provider's user `subject`. If that ID is taken, the next

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias, get_args
 from chain.types import PrincipalKind
 from ledger.access.decision import READER_KINDS
 from ledger.authority import PRIVACY_OFFICER_KINDS
+from ledger.schema.fields import RESEARCH
 from ledger.schema.identity import PrincipalEntry, StaffKind
 from node.api.auth.fhir_scopes import (
     FHIR_ALL,
@@ -58,12 +59,13 @@ AnyScope: TypeAlias = Scope | FhirScope
 class Access:
     """Who may call a route: anyone if it is `public`, or else a caller whose token has one of
     `scopes`, or has the FHIR permissions that `fhir` requires. Patients' apps are admitted only if
-    `apps` is set."""
+    `apps` is set, and services whose only purpose is research only if `research` is set."""
 
     scopes: frozenset[Scope] = field(default_factory=frozenset)
     public: bool = False
     fhir: FhirNeed | None = None
     apps: bool = False
+    research: bool = False
 
     def admits(self, held: Collection[AnyScope], resource_type: str | None) -> bool:
         """Returns whether a token with the scopes `held` may call the route. `resource_type` is the
@@ -148,12 +150,20 @@ def scopes_of(
     return scopes
 
 
+def is_for_research(entry: PrincipalEntry) -> bool:
+    """Returns whether `entry` is a service whose only purpose is research. It can only export,
+    because other routes would show it the IDs that a research export replaces."""
+    return entry.purposes == (RESEARCH,)
+
+
 def withheld_from(entry: PrincipalEntry) -> frozenset[AnyScope]:
     """Returns the scopes of its kind that a service does not get because it lacks TREAT. A service
     with other purposes only reads. One with none, such as a warehouse system, has no records."""
     if entry.has_purpose("TREAT"):
         return frozenset()
     changing: frozenset[AnyScope] = frozenset({FHIR_WRITE, Scope.EPCIS_CAPTURE, Scope.NODE_OPERATE})
+    if is_for_research(entry):
+        return changing | frozenset(Scope)
     return changing if entry.purposes else FHIR_ALL
 
 
@@ -179,6 +189,7 @@ class KnownPrincipal:
     keys: tuple[bytes, ...]
     registered: tuple[RegisteredKey, ...] = ()
     withheld: frozenset[AnyScope] = frozenset()
+    is_for_research: bool = False
 
     def accepts(self, credential: bytes) -> bool:
         """Returns whether `credential` is one of this principal's valid ledger keys, or the
@@ -213,6 +224,7 @@ class Caller:
     token_digest: bytes
     credential: bytes
     consent: bytes | None = None
+    is_for_research: bool = False
 
     def may(self, scope: Scope) -> bool:
         return scope in self.scopes

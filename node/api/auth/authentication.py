@@ -25,6 +25,7 @@ from node.api.auth.access import (
     AnyScope,
     Caller,
     KnownPrincipal,
+    is_for_research,
     narrowed,
     party_of,
     scopes_of,
@@ -134,6 +135,9 @@ async def caller_of(api: ApiState, request: web.Request, access: Access) -> Call
     caller = await renewed(api, grant.digest)
     if caller.kind == "app" and not access.apps:
         raise Problem(403, "auth.scope", "a patient's app can only read and search through FHIR")
+    if caller.is_for_research and not access.research:
+        cause = "a service that is enrolled only for research can only export"
+        raise Problem(403, "auth.scope", cause, fix="use Patient/$export or Group/ID/$export")
     resource_type = request.match_info.get("type")
     if not access.admits(caller.scopes, resource_type):
         needed = " ".join(access.scope_names(resource_type))
@@ -169,7 +173,7 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     elif not scopes <= (allowed := known.scopes):
         scopes = narrowed(allowed, {scope.value for scope in scopes})
     who = (grant.principal, grant.party, known.kind, known.member)
-    return Caller(*who, scopes, token_digest, credential, consent)
+    return Caller(*who, scopes, token_digest, credential, consent, known.is_for_research)
 
 
 def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
@@ -189,7 +193,14 @@ def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     if is_own and api.registered is not None:
         registered = tuple(it for it in api.registered.of(principal) if it.term == entry.term)
     return KnownPrincipal(
-        principal, entry.kind, entry.organization, scopes, keys, registered, withheld_from(entry)
+        principal,
+        entry.kind,
+        entry.organization,
+        scopes,
+        keys,
+        registered,
+        withheld_from(entry),
+        is_for_research(entry),
     )
 
 

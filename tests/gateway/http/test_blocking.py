@@ -10,12 +10,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, get_args
 
+import aiohttp
 import jwt
 import pytest
 from msgspec.structs import replace
 
 from chain.document import to_document
 from chain.errors import InvalidMessage, Rejected
+from client.builder import Provision
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
@@ -23,7 +25,9 @@ from gateway.epcis.service import captures
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import END, START, MllpServer
+from gateway.records import reading
 from gateway.signin.oidc.provider import OidcSettings
+from ledger.ids import organization_owner
 from ledger.schema.identity import STAFF_KINDS, KeyRotate, LeaseDelegate, LeasedKind
 from node.api.auth.apps import APP_GRANT_TYPES
 from node.api.auth.assertions import ALGORITHMS, EDDSA
@@ -37,7 +41,7 @@ from tests.gateway.epcis.epcis_client import EpcisClient, document, receiving, s
 from tests.gateway.harness import SECRET, Hospitals
 from tests.gateway.hl7v2.feeds import ADT, adt, pid
 from tests.gateway.http.apps import App, bearer, list_app
-from tests.gateway.http.exports import manifest
+from tests.gateway.http.exports import exported, finished, manifest
 from tests.gateway.http.harness import Harness, Reply, observation, served
 from tests.gateway.http.helpers import save_wallets
 from tests.gateway.http.staff_browser import Browser
@@ -196,6 +200,10 @@ async def lease(site: Site) -> dict[str, Works]:
     used, unused, other = (Browser(site.harness, site.provider) for _ in range(3))
     assert [await each.finish() for each in (used, unused, other)] == ["ok"] * 3
     assert await used.renew(kind) == "ok"
+    other_kind: Any = "clinician" if kind == "auditor" else "auditor"
+    assert await other.renew(other_kind) == "ok"
+    site.hold(replace(other.wallet, kind=other_kind))
+    other_token = await site.harness.a.token("holder")
     site.hold(replace(used.wallet, kind=kind))
 
     def renews(browser: Browser, role: str) -> Works:
@@ -204,7 +212,8 @@ async def lease(site: Site) -> dict[str, Works]:
     return {
         "session": renews(used, kind),
         "second session": renews(unused, kind),
-        "other role": renews(other, "clinician" if kind == "auditor" else "auditor"),
+        "other role": renews(other, other_kind),
+        "token of the other role": site.get(other_token),
         "token": site.get(await site.harness.a.token("holder")),
     }
 
@@ -335,6 +344,69 @@ async def test_block_ends_a_queued_capture(site: Site, monkeypatch: pytest.Monke
     await client.captured(site.event())
 
 
+async def test_block_ends_a_running_export(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    await site.enroll("service", "HOPERAT")
+    a, (liz, _) = site.harness.a, await site.harness.liz()
+    accesses, blocked = site.harness.accesses(liz), asyncio.Event()
+    monkeypatch.setattr(a.gateway.chain, "confirm_current", blocked.wait)
+    started = await a.get("/Patient/$export", who="holder")
+    await site.block()
+    blocked.set()
+    assert (await finished(a, started, who="holder")).status == 401
+    await site.unblock()
+    assert (await finished(a, started, who="holder")).status == 404
+    assert site.harness.accesses(liz) == accesses
+    assert await exported(a, who="holder")
+
+
+@pytest.mark.parametrize("is_lifted", [False, True])
+async def test_block_breaks_a_download_off(
+    site: Site, monkeypatch: pytest.MonkeyPatch, is_lifted: bool
+) -> None:
+    await site.enroll("service", "HOPERAT")
+    a, (liz, _) = site.harness.a, await site.harness.liz()
+    await a.post("/Observation", observation(f"Patient/{liz.hex()}"))
+    (file,) = (await manifest(a, "/Patient/$export?_type=Observation", who="holder"))["output"]
+    chunks = iter(range(100))
+
+    async def blocking() -> bool:
+        if next(chunks) == 1:
+            await site.block()
+            if is_lifted:
+                await site.unblock()
+        return True
+
+    monkeypatch.setattr(reading, "STREAM_CHUNK_BYTES", 1)
+    monkeypatch.setattr(a.gateway.chain, "is_current", blocking)
+    with pytest.raises(aiohttp.ClientPayloadError):
+        await a.get(file["url"], who="holder")
+
+
+@pytest.mark.guarantee("G5")
+async def test_research_service_can_only_export(site: Site) -> None:
+    a, (liz, phone) = site.harness.a, await site.harness.liz()
+    builder = site.harness.builder(phone)
+    builder.grant_consent(liz, organization_owner(a.member), Provision(purposes=("HRESCH",)))
+    await site.harness.finish(builder)
+    search, root = f"/Observation?patient={liz.hex()}", f"{a.runner.url}/v1"
+    (found,) = (await a.get(search)).resources
+    await site.enroll("service", "HRESCH")
+    for path in (
+        search,
+        f"/Observation/{found['id']}",
+        f"/Patient/{liz.hex()}/$everything",
+        f"/Consent?patient={liz.hex()}",
+        f"{root}/records/{found['id']}/content?purpose=HRESCH",
+        f"{root}/patients/{liz.hex()}/records",
+        f"{root}/blocks/1",
+    ):
+        reply = await a.get(path, who="holder", headers={"Purpose-Of-Use": "HRESCH"})
+        assert reply.status == 403, path
+    files = json.dumps(await exported(a, who="holder"))
+    assert "Observation" in files
+    assert liz.hex() not in files
+
+
 async def test_commands_explain_what_they_refuse(site: Site) -> None:
     staff = site.harness.a.staff
     await site.enroll("clinician")
@@ -364,7 +436,8 @@ async def test_service_without_treat_cannot_treat(site: Site, purposes: tuple[st
     entry = {"request": {"method": "DELETE", "url": one[1:]}}
     for purpose in ("TREAT", *purposes):
         request: Any = {"who": "holder", "headers": {"Purpose-Of-Use": purpose}}
-        assert (await a.get(search, **request)).status == (200 if purpose in purposes else 403)
+        may_search = purpose in purposes and purpose != "HRESCH"
+        assert (await a.get(search, **request)).status == (200 if may_search else 403)
         for method, path, body in (
             ("POST", "/Observation", new),
             ("PUT", one, found),
