@@ -340,12 +340,17 @@ def test_partial_copy_erases_nothing(harness: Harness) -> None:
     assert harness.approved("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
     erasing = replace(move, access=None)
     assert harness.submit("gateway-a", erasing).code == "record.not_copied"
-    assert harness.submit("gateway-a", RecordRetract(OLD, 3), move).code == OK
+    # A record from an earlier block cannot become an unfinished copy.
+    assert harness.submit("gateway-a", RecordRetract(OLD, 3), move).code == "record.not_copied"
+    copy = record_of("bert", "copy")
+    move, erasing = replace(move, to=copy), replace(erasing, to=copy)
+    written = put(copy, "copy"), RecordAmend(copy, 2, GENERAL, 0, digest("copy 2"), digest("c"))
+    assert harness.submit("gateway-a", RecordRetract(OLD, 3), *written, move).code == OK
     assert not is_record_erased(DecodedState(harness.state), OLD)
     another = replace(move, record=OTHER, access=read(harness, OTHER))
     for wrong in (another, replace(move, version=3), replace(erasing, version=3)):
         assert harness.submit("gateway-a", wrong).code == "record.not_copied"
-    assert harness.submit("gateway-a", RecordRetract(NEW, 3), replace(move, version=3)).code == OK
+    assert harness.submit("gateway-a", RecordRetract(copy, 3), replace(move, version=3)).code == OK
     assert is_record_erased(DecodedState(harness.state), OLD)
     assert harness.submit("gateway-a", replace(erasing, version=3)).code == "record.not_copied"
 

@@ -486,9 +486,9 @@ async def test_1000_patients_are_logged_once_each_in_bounded_memory(
 ) -> None:
     a, b, text = harness.a, harness.b, "x" * 8_000
     owners = [a.gateway.chain.builder().new_id() for _ in range(1_000)]
-    for start in range(0, 1_000, 20):
+    for start in range(0, 1_000, 10):
         builder = a.gateway.chain.builder()
-        for owner in owners[start : start + 20]:
+        for owner in owners[start : start + 10]:
             key = builder.register_without_keys(owner, a.gateway.chain.recipient)
             large = observation(f"Patient/{owner.hex()}", note=[{"text": text}])
             for each in (patient("Many", owner.hex()), large):
