@@ -344,7 +344,11 @@ def test_partial_copy_erases_nothing(harness: Harness) -> None:
     assert harness.submit("gateway-a", RecordRetract(OLD, 3), move).code == "record.not_copied"
     copy = record_of("bert", "copy")
     move, erasing = replace(move, to=copy), replace(erasing, to=copy)
-    written = put(copy, "copy"), RecordAmend(copy, 2, GENERAL, 0, digest("copy 2"), digest("c"))
+    written = (
+        rotation(1, copy[:16]),
+        replace(put(copy, "copy"), epoch=1),
+        RecordAmend(copy, 2, GENERAL, 1, digest("copy 2"), digest("commitment")),
+    )
     assert harness.submit("gateway-a", RecordRetract(OLD, 3), *written, move).code == OK
     assert not is_record_erased(DecodedState(harness.state), OLD)
     another = replace(move, record=OTHER, access=read(harness, OTHER))
