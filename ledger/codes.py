@@ -327,7 +327,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "erasure.unknown": Explanation("No erasure has this id.", "Check the id."),
         "erasure.void": Explanation(
             "The requester no longer decides about this data: a link or an appointment has ended,"
-            " the requester was blocked, or the patient has gained or lost keys.",
+            " the requester was blocked, the patient has gained or lost keys, or a record is"
+            " outside the proxy's categories.",
             "Decline the request. Whoever decides about the data now can make a new one.",
         ),
         "goal.exists": Explanation(

@@ -18,7 +18,7 @@ from ledger.identity.changes import is_void
 from ledger.identity.links import Authority, person_of
 from ledger.identity.patients import PROPOSER_KINDS
 from ledger.identity.persons import has_keys, is_undo_proposed
-from ledger.identity.proxies import check_registered, has_ended, require_patient
+from ledger.identity.proxies import check_registered, covers, has_ended, require_patient
 from ledger.ids import RANDOM_BYTES, counterpart, derived_categories, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records import legal_holds
@@ -37,6 +37,7 @@ from ledger.schema.care import (
     HeldScope,
     Obstacle,
 )
+from ledger.schema.consent import APPOINTMENT
 from ledger.schema.fields import Categories, Mandate
 from ledger.schema.identity import OWNER, PROXY_KINDS
 from ledger.schema.identity_change import Signer
@@ -232,7 +233,21 @@ def _has_lapsed(state: EntryReader, entry: ErasureEntry, at_ms: int) -> bool:
     if entry.by_staff:
         signer = Signer(entry.requested_by, entry.requested_ms)
         return is_void(state, signer) or _person_has_keys(state, owner)
-    return has_ended(state, entry.mandate, at_ms) or not has_keys(state, owner)
+    if has_ended(state, entry.mandate, at_ms) or not has_keys(state, owner):
+        return True
+    return not all(is_within_mandate(state, entry.mandate, each) for each in entry.records)
+
+
+def is_within_mandate(state: EntryReader, mandate: Mandate | None, record: bytes) -> bool:
+    """Returns False if `mandate` is that of a proxy who may not erase the current category of
+    `record`. The record may have moved since the request, or be a file that it did not name."""
+    if mandate is None:
+        return True
+    appointment = APPOINTMENT.get(state, mandate.patient, mandate.proxy)
+    if appointment is None or (target := target_of(state, record)) is None:
+        return False
+    category = counterpart(target.category, target.patient, mandate.patient)
+    return covers(appointment, "erasure", (category,))
 
 
 def _is_settled(

@@ -22,6 +22,7 @@ from ledger.records.erasure_requests import (
     home_of,
     is_partly_held,
     is_record_held,
+    is_within_mandate,
     load_part,
     obstacle_of,
     part_id,
@@ -133,7 +134,12 @@ def _add_parts(
     new = replace(entry, category=None, walk=START, divided_ms=0, hashes=0)
     new = replace(new, status="requested", approved_by=None)
     step = part + entry.status.encode() + entry.walk.after + time_bytes(entry.divided_ms)
-    for patient, own in groupby(sorted(set(records)), owner_of):
+
+    def group(record: bytes) -> tuple[bytes, bool]:
+        # Files that a proxy may not erase form a void part, which shows that they remain.
+        return owner_of(record), is_within_mandate(request.state, entry.mandate, record)
+
+    for (patient, _), own in groupby(sorted(sorted(set(records)), key=group), group):
         while batch := tuple(islice(own, PART_RECORDS_MAX)):
             add_part(request, part_id(patient, step + batch[0]), replace(new, records=batch))
 
@@ -158,7 +164,7 @@ def _remaining_files(request: Request, entry: ErasureEntry, found: Found) -> Ite
 
 def _with_files(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
     """Extends the erasure of some records to their files, as far as one step and one part allow.
-    `_write_tombstones` leaves any others, and those under a legal hold, to new parts."""
+    `_write_tombstones` leaves any others, and those that must be kept, to new parts."""
     state, patient = request.state, owner_of(part)
     files, cost = dict[bytes, None](), 0
     for found in walk_scope(state, part, entry, START):
@@ -168,7 +174,11 @@ def _with_files(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEn
             break
     holds, fitting = holds_on(state, patient), islice(files, PART_RECORDS_MAX - len(entry.records))
     free = [
-        it for it in fitting if owner_of(it) == patient and not is_record_held(state, holds, it)
+        file
+        for file in fitting
+        if owner_of(file) == patient
+        and not is_record_held(state, holds, file)
+        and is_within_mandate(state, entry.mandate, file)
     ]
     for file in free:
         ERASED_RECORD.put(state, file, entry=TombstoneEntry(part))

@@ -99,3 +99,14 @@ async def test_admission_is_stored_after_the_restricted_category_was_erased(ward
     await ward.accept(adt("A01", 2, pid(), "V2", "AL1|1|DA|PEN^Penicillin", secret))
     stored = await ward.stored("Condition", "AllergyIntolerance")
     assert sorted(each["restricted"] for each in stored) == [False, True]
+
+
+@pytest.mark.long
+async def test_late_message_stays_outdated_after_another_category_was_erased(ward: Ward) -> None:
+    anna = await with_keys(ward)
+    for minute in (1, 9):  # The second message changes nothing, so only the database has its time.
+        await ward.accept(adt("A08", minute, pid(), "V1", ward="ICU"))
+    before = await ward.stored("Encounter")
+    await finish(ward.harness, await begin_erasure(ward.harness, anna, restricted_category(anna)))
+    await ward.accept(adt("A08", 5, pid(), "V1", ward="ER"))
+    assert await ward.stored("Encounter") == before

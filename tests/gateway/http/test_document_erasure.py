@@ -109,3 +109,15 @@ async def test_drops_the_secrets_of_unfinished_writes(
     await erase(harness, patient)
     await harness.settled()
     assert (len(store.seeds._unfinished), len(store.uploads)) == (0, 0)
+
+
+@pytest.mark.parametrize("base", ["", "https://elsewhere.example/"])
+async def test_link_that_poses_as_a_binary_erases_no_other_record(
+    harness: Harness, base: str
+) -> None:
+    (patient, _, liz), kind = await liz_of(harness), "DocumentReference"
+    (allergy,) = await write(harness, about("AllergyIntolerance", liz))
+    link = f"{base}Binary/{record_of(allergy).hex()}"
+    (document,) = await write(harness, about(kind, liz, **attaching(kind, link)))
+    await erase(harness, patient, record_of(document))
+    assert erased(harness, document, allergy) == [True, False]

@@ -487,3 +487,29 @@ def test_erasure_reaches_no_file_of_another_author_or_patient(harness: Harness) 
     assert harness.submit("admin-a", APPROVAL) == OK
     assert set(erased_hashes(harness.state, CASE)) == set(map(digest, ("letter", "diary", "scan")))
     assert len(list(harness.state.scan(ERASURE.prefix))) == 1
+
+
+@pytest.mark.parametrize("category", [None, IMAGING])
+def test_proxy_erases_no_file_outside_their_categories(
+    harness: Harness, category: bytes | None
+) -> None:
+    letter = record_of("anna", "letter")
+    written = RecordPut(letter, IMAGING, 0, digest("letter"), digest("k"), None, (RECORD, SCAN))
+    assert harness.submit("gateway-a", written) == OK
+    scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
+    assert harness.submit("anna", scope, approvals=[("carol", key("carol"))]) == OK
+    asked = erasure(category=category, record=None if category else letter)
+    assert harness.submit("carol", asked) == OK
+    assert harness.submit("admin-a", APPROVAL) == OK
+    rest = [part for part, entry in ERASURE.scan(harness.state) if entry.ended_ms is None]
+    assert [harness.submit("admin-a", ErasureApprove(it)).code for it in rest] == ["erasure.void"]
+    state = decoded(harness.state)
+    assert [is_record_erased(state, it) for it in (letter, SCAN, RECORD)] == [True, True, False]
+
+
+def test_proxys_request_lapses_when_the_record_leaves_their_categories(harness: Harness) -> None:
+    scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
+    assert harness.submit("anna", scope, approvals=[("carol", key("carol"))]) == OK
+    assert harness.submit("carol", erasure(record=SCAN)) == OK
+    assert harness.submit("gateway-a", amendment(2, SCAN, "general")) == OK
+    assert harness.submit("admin-a", APPROVAL).code == "erasure.void"
