@@ -26,10 +26,12 @@ EDITS: Final = {
         "PARAMETER_RANGES: Final = {\n": '    "bulletins_max": Range(1, 9_999, "a limit"),\n',
     },
     "ledger.schema.identity": {
-        "    kind: StaffKind\n    signing_key: PublicKey\n    encryption_key: EncryptionKey\n": (
+        "    encryption_key: EncryptionKey\n    purposes: Purposes = ()\n": (
             "    ward: Unsigned = 0\n"
         ),
-        "    gateway: bool = False\n": "    ward: Unsigned = 0\n",
+        "    revoked_ms: Milliseconds | None = None\n    identity: RecordId | None = None\n": (
+            "    ward: Unsigned = 0\n"
+        ),
     },
     "ledger.identity.principals": {
         "        request.principal.generation,\n": "        ward=action.ward,\n"

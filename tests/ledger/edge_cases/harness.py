@@ -122,10 +122,12 @@ class EdgeCaseHarness(SupplyHarness):
         """The key grants that the former member left unsigned."""
         self.gateways: dict[str, tuple[bytes, SigningKey]] = {}
         """The ids and keys that sign in place of the scenarios' gateways, on real nodes."""
+        self.valid_for_ms = 60_000
 
     def signed(self, step: Step) -> bytes:
         """Returns the signed and encoded transaction."""
-        bare = self.transaction(step.sender, *map(self._resigned, step.actions))
+        actions = map(self._resigned, step.actions)
+        bare = self.transaction(step.sender, *actions, valid_for_ms=self.valid_for_ms)
         refs = tuple(
             AttachmentRef(each.hash, len(self.contents.get(each.hash, b"?")))
             for each in bare.attachments

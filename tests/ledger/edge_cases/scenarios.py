@@ -369,7 +369,8 @@ def open_category(_: EdgeCaseHarness, run: str) -> Scenario:
 def put_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
-    yield example("hospital-a-service", put(record_of(patient, "x-ray"), f"content {run}"))
+    first = put(record_of(patient, "x-ray"), f"content {run}")
+    yield example("hospital-a-service", replace(first, files=(record_of(patient, "image"),)))
 
 
 def amend_record(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -378,7 +379,7 @@ def amend_record(_: EdgeCaseHarness, run: str) -> Scenario:
     yield step
     yield by("hospital-a-service", put(record))
     amended = RecordAmend(record, 2, GENERAL, 0, digest("new"), digest("commitment"))
-    yield example("hospital-a-service", amended)
+    yield example("hospital-a-service", replace(amended, files=(record_of(patient, "image"),)))
 
 
 def reseal_record(_: EdgeCaseHarness, run: str) -> Scenario:

@@ -45,7 +45,7 @@ ACCEPTED_MIN = 20
 
 
 class WardEnroll(PrincipalEnroll, frozen=True, tag="principal.enroll"):
-    ward: int
+    ward: int = 1  # Not the next version's default, so that a ward of 0 is encoded too.
 
 
 def additions(sender: bytes) -> tuple[WardEnroll, ProposalOpen, ProposalOpen, BulletinPost]:

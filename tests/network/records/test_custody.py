@@ -177,7 +177,7 @@ async def test_erasure_removes_the_data_from_every_disk_and_all_nodes_attest_it(
         async with network.api(name) as api:
             with pytest.raises(ApiError) as gone:
                 await api.attachment(entry.sealed)
-        assert gone.value.status == HTTPStatus.NOT_FOUND
+        assert (gone.value.status, gone.value.code) == (HTTPStatus.GONE, "attachment.erased")
     gateway = (await network.get(A))["gateway"]
     assert gateway["deferred"] == {"waiting": 0, "problem": None}
     assert {"grants", "rotation", "erasure"} <= set(gateway["consumers"])

@@ -39,6 +39,7 @@ from ledger.schema.identity import PatientRegister, PrincipalEnroll
 from ledger.schema.record import CategoryOpen, CategoryRotate, RecordPut, RecordReseal
 from ledger.schema.succession import HandoverAccept, HandoverOffer
 from tests.ledger.edge_cases.harness import (
+    HOUR_MS,
     KINDS,
     ROLES,
     SHORT_DELAY_MS,
@@ -106,6 +107,7 @@ class ScenarioRunner:
     def __init__(self, network: Testnet, apis: list[Client]) -> None:
         self.harness = EdgeCaseHarness()
         self.harness.genesis_hash = network.network.genesis_hash
+        self.harness.valid_for_ms = HOUR_MS // 2  # On a busy machine, a step can wait for minutes.
         self.owners = Owners(self.harness.gateways)
         self._network = network
         self._apis = cycle(apis)
