@@ -22,7 +22,7 @@ from gateway.signin.apps.registry import App
 from ledger import queries
 from ledger.ids import grantee_of
 from ledger.schema.fields import ConsentId
-from node.api.auth.access import PUBLIC, Scope, scoped
+from node.api.auth.access import OPERATORS, PUBLIC, Scope, scoped
 from node.api.auth.apps import AUTHORIZE_PATH, CONTEXT_SCOPES, OFFLINE_SCOPE, Approval
 from node.api.auth.fhir_scopes import ANY_TYPE, patient_scopes
 from node.api.server.bodies import read_document
@@ -155,6 +155,7 @@ async def authorize_app(call: Call) -> web.Response:
 @APP_ROUTES.route("GET /v1/apps", _PEOPLE, responds_with(AppList))
 async def list_apps(call: Call) -> web.Response:
     """Lists the apps that patients can connect at this node."""
+    _check_not_operator(call)
     apps = await call.backend.in_thread(call.request.app[CONNECTIONS].apps.current)
     return call.reply(AppList(tuple(AppName(each, app.name) for each, app in apps.items())))
 
@@ -199,7 +200,19 @@ async def approve_app(call: Call) -> web.Response:
     return call.reply(ApprovedApp(request.redirect(code=code)))
 
 
+def _check_not_operator(call: Call) -> None:
+    """Rejects services and administrators, whose tokens have the same scope as a patient's."""
+    if call.authenticated.kind in OPERATORS:
+        raise Problem(
+            403,
+            "app.not_permitted",
+            "services and administrators cannot connect apps",
+            fix="sign in as the patient or their proxy",
+        )
+
+
 async def _valid_request(call: Call) -> _Request:
+    _check_not_operator(call)
     request = await _parse(call, call.arguments["request"])
     if (fault := request.fault(call)) is not None:
         raise _invalid(fault[1])
