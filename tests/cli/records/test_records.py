@@ -473,7 +473,9 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     cli.ok("legal-hold", "lift", held["hold"], "--as", "regulator-auditor")
     asked = cli.ok("erasure", "request", "--record", cli.record, "--as", cli.patient)
     approve = ("erasure", "approve", asked["erasure"], "--as")
-    assert "erasure.not_approver" in cli.fails(*approve, "hospital-b-administrator")["cause"]
+    # Hospital A's node does not show the patient to another member's administrator.
+    assert "owner.unknown" in cli.fails(*approve, "hospital-b-administrator")["cause"]
+    assert cli.ok("erasure", "status", asked["erasure"], "--as", cli.patient)["hashes"] == 0
     cli.command_node.held_back = (ErasureAttest,)
     done = cli.ok(*approve, "hospital-a-administrator")
     assert (done["status"], done["records"]) == ("erased", [cli.record])

@@ -47,6 +47,7 @@ WRITING = {
     *("emergency close", "emergency open", "emergency review"),
     *("careplan propose", "careplan respond", "careplan revise"),
     *("erasure approve", "erasure request", "legal-hold place", "legal-hold lift"),
+    *("erasure decline", "erasure withdraw"),
     *("proxy appoint", "proxy revoke"),
     *("patient activate", "recovery sheet", "recovery restore"),
     *("recovery open", "identity approve", "identity cancel", "identity complete"),

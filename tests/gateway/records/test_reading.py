@@ -485,7 +485,11 @@ async def test_failed_record_does_not_affect_others(harness: Harness) -> None:
 
 async def test_many_records_are_logged_in_several_entries(harness: Harness) -> None:
     contents = [f"{number}".encode() for number in range(130)]
-    records = await harness.register(*contents)
+    await harness.register(TEXT)
+    builder = harness.a.chain.builder()
+    assert harness.general is not None
+    records = [builder.put(each, harness.general) for each in contents]
+    await harness.a.chain.commit(builder)
     opened = await harness.a.reader.open(harness.a.requester(), records)
     assert [each.content for each in opened] == contents
     assert sorted(len(each.records) for each in harness.accesses()) == [2, 128]
@@ -605,7 +609,7 @@ async def test_records_over_the_size_limit_are_not_logged(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = await harness.register(bytes(1_000), bytes(1_000))
-    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 1_500)
+    monkeypatch.setattr(reading, "WHOLE_BYTES_MAX", 3_000)  # Each is padded to 2 KiB.
     opened, refused = await harness.a.reader.outcomes(harness.a.requester(), [first, second])
     assert getattr(opened, "content", None) == bytes(1_000)
     assert isinstance(refused, TooLarge)

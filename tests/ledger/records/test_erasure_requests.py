@@ -11,6 +11,7 @@ from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest, HoldLift
 from ledger.state import decoded
 from tests.ledger.consent_harness import (
     ANNA,
+    HOSPITAL_A,
     IMAGING,
     case_of,
     consent_of,
@@ -33,6 +34,7 @@ from tests.ledger.harness import (
 )
 
 CASE = case_of("anna", "erasure")
+OWN = HOSPITAL_A + bytes(16)
 IDS = ("anna", "twin", "guest")
 RESTRICTED = {f"{each} restricted" for each in IDS}
 WAIT_MS = 20 * DAY_MS
@@ -197,6 +199,26 @@ def test_who_ends_a_request_that_retention_prevents(
     harness.pass_time(DAY_MS)
     assert harness.submit("admin-a", ErasureApprove(CASE)).ok != is_ended
     assert harness.submit("anna", care.ErasureCancel(CASE, None)).code == "erasure.not_pending"
+
+
+@pytest.mark.parametrize(
+    ("sender", "action", "code"),
+    [
+        ("admin-b", care.ErasureCancel(CASE, None), "erasure.not_party"),
+        ("anna", care.ErasureCancel(CASE, digest("note")), "erasure.not_party"),
+        ("doctor-b", erasure(patient="twin"), "erasure.not_requester"),
+        ("auditor-a", erasure(patient="twin"), "erasure.not_requester"),
+        ("admin-a", ErasureRequest(OWN, None, ()), "erasure.not_own_records"),
+        ("admin-b", ErasureRequest(OWN, None, (OWN,)), "erasure.not_own_records"),
+        ("doctor-a", ErasureRequest(OWN, None, (OWN,)), "erasure.not_own_records"),
+    ],
+)
+def test_who_cannot_request_or_cancel(
+    harness: Harness, sender: str, action: ErasureRequest | care.ErasureCancel, code: str
+) -> None:
+    assert harness.submit("anna", erasure()).ok
+    assert harness.submit("gateway-a", opening(HOSPITAL_A, IMAGING), put(OWN, "ward", IMAGING)).ok
+    assert harness.submit(sender, action).code == code
 
 
 def test_erased_card_can_ask_again_for_the_rest(harness: Harness) -> None:

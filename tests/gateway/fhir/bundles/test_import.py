@@ -106,7 +106,9 @@ class Importer:
         return {it: record(self.harness.solo.store.state, it).version for it in records}
 
     async def stored(self, kind: str) -> list[Any]:
-        return (await self.harness.a.get(f"/{kind}?_count=500", who="service")).resources
+        reply = await self.harness.a.get(f"/{kind}?_count=500", who="service")
+        assert reply.status == 200, reply.body
+        return reply.resources
 
 
 @pytest.fixture
@@ -324,6 +326,7 @@ async def test_reused_ids_and_numbers_never_lead_to_another_person(importer: Imp
     def about(name: str, subject: str, **more: Any) -> Any:
         return observation(subject, code={"text": name}, **more)
 
+    importer.harness.clock.follow_real_time()  # As the import will, which would expire the token.
     await importer.harness.a.put("/Patient/1", patient("Ida", id="1"), who="service")
     for name in ("Liz", "Ann"):
         person = {"fullUrl": "urn:uuid:1", "resource": patient(name, id="p")}
