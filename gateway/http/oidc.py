@@ -58,10 +58,13 @@ class FinishSignIn(Record, frozen=True):
 
 class StaffSession(Record, frozen=True):
     """The result of a staff sign-in. `session` is the secret session token, and `kinds` lists the
-    staff roles, such as clinician, in which the user may act."""
+    staff roles, such as clinician, in which the user may act. After signing out, the browser
+    navigates to `sign_out_url` to end the provider's session. It is null if the provider does not
+    support that."""
 
     session: _Secret
     kinds: tuple[LeasedKind, ...]
+    sign_out_url: str | None
 
 
 class RenewLease(Record, frozen=True):
@@ -113,10 +116,10 @@ async def finish_sign_in(call: Call) -> web.Response:
     body = from_document(FinishSignIn, await read_document(call.request), "body")
     check_public_key(body.signing_key, "body.signing_key")
     with _sessions(call) as sessions:
-        token, person = await sessions.finish(
+        token, person, sign_out_url = await sessions.finish(
             _redirect(call), body.ticket, body.state, body.code, body.signing_key
         )
-    return call.reply(StaffSession(token, person.kinds))
+    return call.reply(StaffSession(token, person.kinds, sign_out_url))
 
 
 @OIDC_ROUTES.route(

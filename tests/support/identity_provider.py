@@ -50,6 +50,7 @@ class IdentityProvider:
         self.claims: dict[str, Any] = {}
         self.changes: dict[str, dict[str, Any] | bytes] = {}
         self.sign: Callable[[Any], str] = lambda claims: jwt.encode(claims, self.key, "RS256")
+        self.signed_out: list[str] = []
         self._codes: dict[str, dict[str, str]] = {}
         self._refresh_tokens: dict[str, str] = {}
         self._access_tokens: dict[str, str] = {}
@@ -66,6 +67,14 @@ class IdentityProvider:
         self._codes[code] = request | {"user": user, "auth_time": str(int(self.clock()))}
         return {"code": code, "state": request["state"]}
 
+    def sign_out(self, url: str) -> str:
+        """Ends the session that `url` names, and returns the URL to which the browser returns."""
+        request = dict(parse_qsl(urlsplit(url).query))
+        assert (request["realm"], request["client_id"]) == ("staff", CLIENT_ID)
+        claims = jwt.decode(request["id_token_hint"], options={"verify_signature": False})
+        self.signed_out.append(claims["sub"])
+        return request["post_logout_redirect_uri"]
+
     def respond(self, path: str, authorization: str, form: dict[str, str]) -> dict[str, Any]:
         if path == "/token":
             return self._tokens(form) if authorization == _BASIC else {"error": "invalid_client"}
@@ -81,6 +90,7 @@ class IdentityProvider:
             "token_endpoint": f"{self.issuer}/token",
             "jwks_uri": f"{self.issuer}/keys",
             "userinfo_endpoint": f"{self.issuer}/user",
+            "end_session_endpoint": f"{self.issuer}/logout?realm=staff",
         }
 
     def _tokens(self, form: dict[str, str]) -> dict[str, Any]:
@@ -123,6 +133,8 @@ def identity_provider() -> Iterator[IdentityProvider]:
                 back = provider.authorize(self.path, form["user"]) | {"session_state": "any"}
                 redirect = dict(parse_qsl(url.query))["redirect_uri"]
                 self._send(303, "Location", f"{redirect}?{urlencode(back)}", b"")
+            elif url.path == "/logout":
+                self._send(303, "Location", provider.sign_out(self.path), b"")
             else:
                 response = provider.respond(url.path, self.headers.get("Authorization", ""), form)
                 change = provider.changes.get(url.path, {})

@@ -142,7 +142,9 @@ def test_work_account_has_access_only_while_the_provider_accepts_it(
         wait(submit())
         consortium.new_staff("device", "hospital-a")  # By now, hospital A has the block.
 
-    click(page, "Sign out")
+    with page.expect_response(lambda response: "/logout" in response.url):
+        click(page, "Sign out")
+    assert provider.signed_out == ["ada"]
     provider.accounts["ada"]["roles"] = ["it"]
     expect(page.get_by_label("Key file")).to_be_visible()
     assert [each["valid_until_ms"] for each in keys()] == [0]

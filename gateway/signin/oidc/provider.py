@@ -1,9 +1,10 @@
 """An OpenID Connect client for the authorization code flow with PKCE and for token refresh.
 
-See OpenID Connect Core 1.0 §3.1 and §12, Discovery 1.0, and RFC 7636.
+See OpenID Connect Core 1.0 §3.1 and §12, Discovery 1.0, RP-Initiated Logout 1.0, and RFC 7636.
 """
 
 import base64
+import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -19,6 +20,7 @@ from chain.errors import Kind, MedlockError
 from ledger.schema.identity import LeasedKind
 from node.operator.config import is_private_url
 
+_LOG: Final = logging.getLogger("medlock.gateway")
 T = TypeVar("T")
 ALGORITHMS: Final = (
     "RS256",
@@ -86,6 +88,7 @@ class _Metadata(msgspec.Struct):
     token_endpoint: str
     jwks_uri: str
     userinfo_endpoint: str | None = None
+    end_session_endpoint: str | None = None
 
 
 class _KeySet(msgspec.Struct):
@@ -128,13 +131,13 @@ class Provider:
         }
         if self._settings.acr_values:
             query["acr_values"] = " ".join(self._settings.acr_values)
-        endpoint = (await self._discover()).authorization_endpoint
-        return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
+        return _with_query((await self._discover()).authorization_endpoint, query)
 
     async def redeem(
         self, code: str, redirect: str, nonce: str, verifier: str, begun_s: int
-    ) -> Person:
-        """Redeems an authorization code and returns the user, who must have authenticated since the
+    ) -> tuple[Person, str | None]:
+        """Redeems an authorization code. Returns the user and the URL that ends their session at
+        the provider, if the provider has one. The user must have authenticated since the
         sign-in began at the Unix time `begun_s`. `redirect`, `nonce` and `verifier` are the
         redirect URI, nonce and PKCE verifier of that sign-in. Raises `NotAccepted` if the code or
         the authentication is not accepted."""
@@ -144,7 +147,8 @@ class Provider:
             redirect_uri=redirect,
             code_verifier=verifier,
         )
-        claims = await self._verify(tokens.id_token or "")
+        id_token = tokens.id_token or ""
+        claims = await self._verify(id_token)
         if claims.get("nonce") != nonce:
             raise NotAccepted
         if not tokens.refresh_token:
@@ -160,7 +164,14 @@ class Provider:
         is_fresh = max(begun_s, now_s - AUTHENTICATION_AGE_S_MAX) <= at_s <= now_s + LEEWAY_S
         if not is_fresh or (classes and claims.get("acr") not in classes):
             raise NotAccepted
-        return person
+        endpoint = (await self._discover()).end_session_endpoint
+        query = {
+            "client_id": self._settings.client_id,
+            # Without the hint, the provider asks for a confirmation, which an absent user omits.
+            "id_token_hint": id_token,
+            "post_logout_redirect_uri": redirect,
+        }
+        return person, None if endpoint is None else _with_query(endpoint, query)
 
     async def refresh(self, person: Person) -> Person:
         """Refreshes the tokens and roles of `person`. Raises `NotAccepted` if the provider
@@ -187,6 +198,14 @@ class Provider:
             if more.get("sub") != claims["sub"]:
                 raise ProviderError("the UserInfo response is for a different user")
             claims = more | claims
+        for setting, claim in zip(("roles_claim", "name_claim"), wanted, strict=True):
+            if _claim(claims, claim) is None:
+                _LOG.warning(
+                    "the identity provider did not send the claim %r (oidc.%s); "
+                    "add it to the ID token or user info, or correct the setting",
+                    claim,
+                    setting,
+                )
         roles, name = (_claim(claims, each) for each in wanted)
         assigned = roles if isinstance(roles, list) else [roles]
         kinds = tuple(
@@ -265,6 +284,10 @@ class Provider:
                 raise ProviderError("a provider endpoint does not start with https://")
             self._metadata, self._key_set, self._fetched_s = found, None, self._clock()
         return self._metadata
+
+
+def _with_query(endpoint: str, query: Mapping[str, str]) -> str:
+    return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> Any:

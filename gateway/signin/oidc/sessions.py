@@ -106,18 +106,19 @@ class StaffSessions:
 
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
-    ) -> tuple[bytes, Person]:
+    ) -> tuple[bytes, Person, str | None]:
         """Completes a sign-in. `redirect` is the URL given to `begin`, `ticket` is the secret that
         it returned, and `state` and `code` come from the identity provider. Returns the token and
-        user of a new staff session that will sign with `signing_key`. Raises `NotAccepted` if the
-        sign-in fails, or `NoRole` if the user has no staff role."""
+        user of a new staff session that will sign with `signing_key`, and the provider's sign-out
+        URL, if any. Raises `NotAccepted` if the sign-in fails, or `NoRole` if the user has no
+        staff role."""
         now_ms = self._chain.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
         begun_ms = int.from_bytes(ticket[:_TIME_BYTES])
         if not is_ours or begun_ms + TICKET_MS <= now_ms:
             raise NotAccepted
-        person = await self._provider.redeem(code, redirect, nonce, verifier, begun_ms // 1_000)
+        person, sign_out_url = await self._provider.redeem(code, redirect, nonce, verifier, begun_ms // 1_000)
         if not person.kinds:
             raise NoRole
         terms = await self._chain.in_thread(lambda: self._terms(person.subject))
@@ -127,7 +128,7 @@ class StaffSessions:
         self._sessions.put(
             *_table_key(token), _Session(person, signing_key, now_ms + SESSION_MS, terms)
         )
-        return token, person
+        return token, person, sign_out_url
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
         """Extends the validity of the signing key of the staff session `token` by a few minutes.

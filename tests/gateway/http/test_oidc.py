@@ -1,6 +1,7 @@
 """Staff sign in with their hospital's identity provider, and lose access when it rejects them."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
@@ -175,6 +176,47 @@ async def test_signing_out_revokes_the_key_immediately(harness: Harness, browser
     assert await browser.get(harness.b) == 200
     assert (await browser.post("end", session=browser.session)).status == 204
     assert (await browser.get(harness.b), await browser.renew()) == (401, "oidc.not_accepted")
+
+
+async def test_browser_is_told_how_to_end_the_providers_session(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    finished = await browser.post("finish", **await browser.come_back())
+    assert provider.sign_out(finished.document["sign_out_url"]) == f"{harness.a.runner.url}/app/"
+    assert provider.signed_out == ["ada"]
+
+
+async def test_sign_out_endpoint_is_optional_but_must_be_safe(
+    provider: IdentityProvider, browser: Browser
+) -> None:
+    provider.changes[DISCOVERY] = {"end_session_endpoint": "javascript:alert(1)"}
+    assert (await browser.post("begin")).status == 502
+    provider.changes[DISCOVERY] = {"end_session_endpoint": None}
+    finished = await browser.post("finish", **await browser.come_back())
+    assert finished.document["sign_out_url"] is None
+
+
+@pytest.mark.parametrize(
+    ("account", "outcome", "missing"),
+    [
+        ({"name": NAME}, "oidc.no_role", ["'realm.roles' (oidc.roles_claim)"]),
+        ({"realm": {"roles": ["doctors"]}}, "ok", ["'name' (oidc.name_claim)"]),
+        ({"name": NAME, "realm": {"roles": []}}, "oidc.no_role", []),
+    ],
+)
+async def test_log_names_a_missing_claim(
+    provider: IdentityProvider,
+    browser: Browser,
+    caplog: pytest.LogCaptureFixture,
+    *,
+    account: dict[str, Any],
+    outcome: str,
+    missing: list[str],
+) -> None:
+    provider.accounts["ada"] = account
+    assert await browser.finish() == outcome
+    assert re.findall(r"identity provider did not send the claim (.*?);", caplog.text) == missing
+    assert NAME not in caplog.text
 
 
 async def test_signing_out_revokes_a_key_that_another_session_leased(

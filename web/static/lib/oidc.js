@@ -10,6 +10,7 @@ import { newWallet } from "./wallet.js";
 /** @import {Wallet} from "./wallet.js" */
 
 const ITEM = "sign-in";
+const SIGN_OUT_ITEM = "sign-out";
 /** A lease is renewed this long before it expires, so that a transaction can still commit. */
 const MARGIN_MS = 90_000;
 
@@ -38,10 +39,17 @@ export async function begin() {
 
 /**
  * After a redirect from the provider, returns one unstarted session for each of the user's roles.
- * Otherwise returns none.
+ * Otherwise returns none. After a sign-out, it leaves the page to end the provider's session.
  * @param {Network} network @returns {Promise<Session[]>}
  */
 export async function finish(network) {
+  const signOutUrl = sessionStorage.getItem(SIGN_OUT_ITEM);
+  if (signOutUrl) {
+    sessionStorage.removeItem(SIGN_OUT_ITEM);
+    location.replace(signOutUrl);
+    // A new sign-in would cancel the navigation, so the page must not offer one.
+    await new Promise(() => {});
+  }
   const { code, state } = Object.fromEntries(new URLSearchParams(location.search));
   if (!state) return [];
   const { ticket, page = "" } = JSON.parse(sessionStorage.getItem(ITEM) ?? "{}");
@@ -50,25 +58,30 @@ export async function finish(network) {
   if (!ticket || !code) throw new Problem("oidc.not_accepted");
   const wallet = newWallet("", network.member);
   const signing_key = hex(await signingKey(wallet.signingSeed));
-  /** @type {{session: string, kinds: string[]}} */
-  const { session, kinds } = await (
+  /** @type {{session: string, kinds: string[], sign_out_url: string | null}} */
+  const { session, kinds, sign_out_url } = await (
     await post("finish", { ticket, state, code, signing_key })
   ).json();
-  return kinds.map((kind) => new LeasedSession(network, { ...wallet, kind }, session));
+  return kinds.map((kind) => new LeasedSession(network, { ...wallet, kind }, session, sign_out_url));
 }
 
 /** A session whose key and token are only in memory, so a closed tab cannot be restored. */
 class LeasedSession extends Session {
   isLeased = true;
   #token;
+  #signOutUrl;
   #endsMs = 0;
   /** @type {Promise<void> | null} */
   #renewal = null;
 
-  /** @param {Network} network @param {Wallet} wallet @param {string} token */
-  constructor(network, wallet, token) {
+  /**
+   * @param {Network} network @param {Wallet} wallet @param {string} token
+   * @param {string | null} signOutUrl
+   */
+  constructor(network, wallet, token, signOutUrl) {
     super(network, wallet);
     this.#token = token;
+    this.#signOutUrl = signOutUrl;
   }
 
   /** @param {string} path @param {RequestInit} options */
@@ -86,6 +99,8 @@ class LeasedSession extends Session {
     const options = { keepalive: true, signal: AbortSignal.timeout(3000) };
     await post("end", { session: this.#token }, options).catch(() => {});
     await super.end();
+    // The reload comes first, so that a slow provider cannot keep a chart on the screen.
+    if (this.#signOutUrl) sessionStorage.setItem(SIGN_OUT_ITEM, this.#signOutUrl);
   }
 
   async #renew() {
