@@ -33,9 +33,6 @@ NUMBERED_PAGES: Final = ("guarantees.md", "hardening.md", "privacy.md", "complia
 NUMBER: Final = r"\b[GLHPC][1-9]\d*\b"
 LABEL: Final = re.compile(rf"\*\*({NUMBER})\*\*")
 """The number at the start of a statement."""
-_MARKED_TEST: Final = re.compile(
-    r"^@pytest\.mark\.guarantee\((.*?)\).*?^(?:async )?def (\w+)", re.MULTILINE | re.DOTALL
-)
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -152,11 +149,28 @@ def evidence() -> Iterator[str]:
             yield "\n".join(f"- `{test}`" for test in tests[number])
 
 
-def marked_tests() -> dict[str, list[str]]:
-    """Returns the IDs of the tests for each number. Collecting them with pytest is much slower."""
-    tests = defaultdict(list)
+def marked_tests() -> dict[str, dict[str, str]]:
+    """Returns the source code of the tests for each number, by test ID. Collecting them with pytest
+    is much slower."""
+    tests: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for path in sorted(ROOT.glob("tests/**/test_*.py")):
-        for arguments, name in _MARKED_TEST.findall(path.read_text("utf-8")):
-            for number in re.findall(r"\w+", arguments):
-                tests[number].append(f"{path.relative_to(ROOT)}::{name}")
+        text = path.read_text("utf-8")
+        if "mark.guarantee" not in text:
+            continue
+        lines = text.splitlines()
+        for name, test in _functions(ast.parse(text), str(path.relative_to(ROOT))):
+            for mark in map(ast.unparse, test.decorator_list):
+                if mark.startswith("pytest.mark.guarantee("):
+                    for number in re.findall(r"'(\w+)'", mark):
+                        tests[number][name] = "\n".join(lines[test.lineno - 1 : test.end_lineno])
     return dict(tests)
+
+
+def _functions(
+    scope: ast.Module | ast.ClassDef, prefix: str
+) -> Iterator[tuple[str, ast.FunctionDef | ast.AsyncFunctionDef]]:
+    for each in scope.body:
+        if isinstance(each, ast.ClassDef):
+            yield from _functions(each, f"{prefix}::{each.name}")
+        elif isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield f"{prefix}::{each.name}", each

@@ -23,6 +23,7 @@ from tests.support import samples
 from tests.support.campaign import configure_hypothesis
 from tests.support.cpu_report import CpuReport
 from tests.support.databases import ENGINES, new_database
+from tests.support.guarantees import SERVED_FOLDERS, command_or_request_required
 from tests.support.randomness import reseed, rng
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
@@ -280,6 +281,15 @@ def pytest_fixture_setup(
         return (yield)
     finally:
         rng.setstate(state)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
+    """Keeps a unit test from passing as end-to-end evidence because of its folder."""
+    if not (item.get_closest_marker("guarantee") and item.nodeid.startswith(SERVED_FOLDERS)):
+        return (yield)
+    with command_or_request_required():
+        return (yield)
 
 
 @pytest.hookimpl(trylast=True)

@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 
 from docs.hooks import LABEL, NUMBER, NUMBERED_PAGES, marked_tests
+from tests.support.guarantees import command_or_request_required, is_end_to_end
 
 ROOT: Final = Path(__file__).parents[1]
 DOCUMENTS: Final = sorted(
@@ -20,6 +21,15 @@ _PATH: Final = re.compile(
     rf"`(?:pytest )?((?:tests|scripts|configs|{_PACKAGES})/[\w/.-]*)(?:::(\w+))?[` ]"
 )
 _LINK: Final = re.compile(r"\]\((?!https?:)([^)#]+)(?:#[^)]*)?\)")
+WITHOUT_COMMAND: Final = {
+    "C24": "It is a statement about the documentation.",
+    "G1": "Byzantine validators exist only in the simulator.",
+    "G6": "It needs a defective rule, which no request can add.",
+    "H4": "It needs ten minutes of a peer's clock. Its tests use real TLS connections.",
+    "L4": "It needs forks and lying signers, which the simulator provides.",
+    "L9": "It needs a power loss at an exact moment, which the simulator provides.",
+}
+"""The statements that have no end-to-end test, and why."""
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=str)
@@ -53,6 +63,33 @@ def test_every_number_has_one_statement_and_a_test() -> None:
     assert [number for number in numbers if numbers.count(number) > 1] == []
     assert [test for each in tests.values() for test in each if "::test_" not in test] == []
     assert set(re.findall(NUMBER, read("../SECURITY.md"))) <= set(numbers)
+
+
+def test_every_number_is_tested_through_a_command_or_request() -> None:
+    lacking = {
+        number
+        for number, tests in marked_tests().items()
+        if not any(is_end_to_end(*each) for each in tests.items())
+    }
+    assert lacking == set(WITHOUT_COMMAND), "see docs/contributing.md for what such a test needs"
+
+
+@pytest.mark.parametrize(
+    ("folder", "source"),
+    [
+        ("ledger", ""),
+        ("node/api", 'monkeypatch.setattr(authentication, "sender_keys", no_keys)'),
+        ("cli", 'with patch("ledger.rules.RULES"):'),
+        ("gateway/http", "harness.state.entries[key] = blocked"),
+    ],
+)
+def test_unit_test_or_patched_test_is_not_end_to_end(folder: str, source: str) -> None:
+    assert not is_end_to_end(f"tests/{folder}/test_it.py::test_it", source)
+
+
+def test_evidence_without_a_command_or_request_fails() -> None:
+    with pytest.raises(AssertionError, match="runs no command"), command_or_request_required():
+        pass
 
 
 def test_every_privacy_guarantee_has_a_number() -> None:

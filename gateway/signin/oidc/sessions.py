@@ -118,7 +118,9 @@ class StaffSessions:
         begun_ms = int.from_bytes(ticket[:_TIME_BYTES])
         if not is_ours or begun_ms + TICKET_MS <= now_ms:
             raise NotAccepted
-        person, sign_out_url = await self._provider.redeem(code, redirect, nonce, verifier, begun_ms // 1_000)
+        person, sign_out_url = await self._provider.redeem(
+            code, redirect, nonce, verifier, begun_ms // 1_000
+        )
         if not person.kinds:
             raise NoRole
         terms = await self._chain.in_thread(lambda: self._terms(person.subject))

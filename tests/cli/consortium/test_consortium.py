@@ -31,13 +31,13 @@ from client.crypto.category import Recipient
 from client.crypto.shares import Custodians
 from client.errors import ClientError
 from client.genesis_file import save_card, save_genesis
+from client.wallets.wallet import card, new_wallet
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger import queries
 from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.custodians import CUSTODIAN_PAIR, KeySplit
 from ledger.schema.identity import OrganizationRekey
-from node.api.auth.access import SCOPES_OF_KIND, Scope
 from node.operator.directory import read_card
 from tests.cli.member_commands import (
     STAFF,
@@ -421,9 +421,8 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
     assert "rules.not_ready" in cli.rejected_vote(made["proposal"], "hospital-a")
 
 
-async def test_rejection_says_when_a_key_change_is_possible(
-    cli: GovernanceCommands, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.guarantee("G11")
+async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceCommands) -> None:
     staffed = cli.staffed_consortium
     wallet, genesis_hash = staffed.wallets["hospital-a-administrator"], staffed.genesis.hash
 
@@ -449,13 +448,17 @@ async def test_rejection_says_when_a_key_change_is_possible(
     async with connect(cli.address, (other.principal, other.signing_key)) as api:
         with pytest.raises(ClientError, match=re.escape(f"possible again at {allowed}")):
             await api.commit(announcing(B_KEY))
-    monkeypatch.setitem(SCOPES_OF_KIND, "administrator", frozenset({Scope.LEDGER_SUBMIT}))
-    async with connect(cli.address, (other.principal, other.signing_key)) as api:
+        device = new_wallet("device", "hospital-b", random_bytes)
+        enrolling = TransactionBuilder(staffed.network, other, random_bytes)
+        enrolling.enroll(card(device))
+        await api.commit(enrolling)
+    async with connect(cli.address, (device.principal, device.signing_key)) as api:
         with pytest.raises(ClientError, match="too_many_key_changes") as caught:
             await api.submit(announcing(B_KEY).sign(now_ms() + 60_000).raw)
         assert "possible again" not in str(caught.value)
 
 
+@pytest.mark.guarantee("G12", "L11")
 def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommands) -> None:
     def card(name: str, genesis: Genesis) -> Path:
         path, file = cli.path / name, cli.path / f"{name}.json"
@@ -489,6 +492,7 @@ def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommand
     assert (blocked.count(False), blocked.count(True)) == (2, len(STAFF))
 
 
+@pytest.mark.guarantee("G25")
 def test_hand_over_names_missing_keys_and_waits_for_the_vote(cli: GovernanceCommands) -> None:
     def hand_over(proposal: str) -> tuple[str, ...]:
         command = ("consortium", "organization", "hand-over", proposal)

@@ -56,6 +56,7 @@ def changes(cli: PatientCommands, *options: str) -> list[Any]:
     return list(cli.ok("identity", "list", *options)["changes"])
 
 
+@pytest.mark.guarantee("G15", "P53", "P52")
 def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Path) -> None:
     before = set(cli.path.rglob("*.wallet"))
     bundle = cli.file("new.json", json.dumps({"resourceType": "Patient", "id": "new"}))
@@ -85,6 +86,7 @@ def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Pat
     cli.fails("record", "list", "--as", home / "own.wallet")
 
 
+@pytest.mark.guarantee("G15", "P54")
 def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
     cli: PatientCommands,
 ) -> None:
@@ -129,7 +131,6 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
             wallet_from_sheet(each)
 
 
-@pytest.mark.guarantee("P52")
 @pytest.mark.parametrize(
     ("has_own_key", "valid_until_ms", "error"),
     [(False, 0, "does not match the co-signing link"), (True, 2**47, "more than a day from now")],

@@ -278,6 +278,7 @@ def test_backup_from_before_the_first_start_gives_a_gateway_that_opens(medlock: 
         assert all_rows(vault) == []
 
 
+@pytest.mark.guarantee("H2", "H3")
 def test_forgotten_votes_are_lost_until_the_loss_is_accepted(medlock: Terminal) -> None:
     forget = ("votes", "forget", "--json", "--dir")
     with Directory(NODE).lock(""):

@@ -93,7 +93,6 @@ def secrets_of(node: Path) -> dict[str, object]:
     }
 
 
-@pytest.mark.guarantee("G24")
 def test_every_secret_has_a_documented_command_that_replaces_it(node: Path) -> None:
     assert secrets_of(node).keys() == REPLACED_BY.keys()
     guide = (Path(__file__).parents[3] / "docs" / "keys.md").read_text("utf-8")
@@ -114,6 +113,7 @@ def test_every_secret_has_a_documented_command_that_replaces_it(node: Path) -> N
         ("passphrase", ("new",), ()),
     ],
 )
+@pytest.mark.guarantee("G24")
 def test_offline_command_replaces_its_secret_and_keeps_the_others(
     medlock: Terminal, node: Path, secret: str, arguments: tuple[str, ...], also: tuple[str, ...]
 ) -> None:

@@ -54,6 +54,7 @@ def test_denial_is_explained_only_to_a_member_that_may_see_the_patient(
     assert denied["cause"].startswith("key.not_sealed_to_us: Access denied: no active consent")
 
 
+@pytest.mark.guarantee("P18", "C15")
 def test_access_is_requested_permitted_logged_and_revoked(cli: PatientCommands) -> None:
     note = cli.file("note", CANARY)
     asked = cli.ok(
@@ -266,6 +267,7 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     assert json.loads(opened.out)["resourceType"] == "Observation"
 
 
+@pytest.mark.guarantee("G19")
 def test_denial_names_a_permission_that_still_wins(cli: PatientCommands) -> None:
     grant = ("consent", "grant", "--as", cli.patient)
     in_person = cli.ok(*grant, cli.id_of("hospital-b-doctor"))["consent"]
@@ -274,6 +276,7 @@ def test_denial_names_a_permission_that_still_wins(cli: PatientCommands) -> None
     )
 
 
+@pytest.mark.guarantee("C20")
 def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-a-doctor")
     deny = ("--deny", "--as", cli.patient)
@@ -290,6 +293,7 @@ def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCo
     assert not cli.ok(*explain)["permit"]
 
 
+@pytest.mark.guarantee("P40", "C3", "C16")
 def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCommands) -> None:
     put = cli.ok(
         *("record", "put", SAMPLES / "emergency-summary.json", "--patient", cli.pseudonym),
@@ -456,6 +460,7 @@ def test_propose_rejects_other_resources_and_non_clinicians(cli: PatientCommands
     assert by_service["number"] == "E036"
 
 
+@pytest.mark.guarantee("C12", "C19")
 def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> None:
     held = cli.ok(
         *("legal-hold", "place", "--patient", cli.pseudonym, "--category", "general"),

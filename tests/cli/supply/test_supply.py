@@ -122,6 +122,7 @@ def test_trace_covers_production_to_dispensing_with_receipts_and_documents(
     assert "our 4711" not in json.dumps(result), "only the site can link a tag to a patient"
 
 
+@pytest.mark.guarantee("P67", "P68")
 def test_parties_only_document_is_readable_only_by_the_parties(cli: SupplyCommands) -> None:
     (pack,) = cli.commission()
     sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
@@ -704,3 +705,31 @@ def test_recall_shows_its_reach_and_asks_if_that_is_nothing(
     assert re.search(rf"01/{PRODUCT}/10/INCASE +2 +{cases}", shown.err)
     assert cli.locate(packs[0])["holds"] == ["recalled"]
     assert "packaging" in cli.output("supply", "locate", cases, "--as", "regulator")
+
+
+@pytest.mark.guarantee("P69", "P70", "P72", "P73")
+def test_another_member_sees_the_facts_of_parties_only_events(cli: SupplyCommands) -> None:
+    (pack,) = cli.fresh(1)
+    report = {"type": "Temperature", "minValue": 3, "maxValue": 7, "uom": "CEL"}
+    made = events.commissioning("manufacturer", [pack], LOT, EXPIRY, AT_MS)
+    sent = events.shipping("manufacturer", [pack], "wholesaler", AT_MS)
+    for event in (made, {**sent, "sensorElementList": [{"sensorReport": [report]}]}):
+        cli.capture("manufacturer", event, more=("--visibility", "parties"))
+    found = cli.ok("supply", "locate", pack, "--as", "hospital-b")
+    assert all(str(each) in json.dumps(found) for each in (PRODUCT, LOT, EXPIRES_MS))
+    (seen,) = (it["event"] for it in found["events"] if it["event"]["step"] == "shipping")
+    assert (seen["organization"], seen["receiver"]) == ("manufacturer", "wholesaler")
+    assert (seen["event_time_ms"], seen["min_mc"], seen["max_mc"]) == (AT_MS, 3_000, 7_000)
+    readers = map(organization_owner, ("manufacturer", "wholesaler"))
+    assert seen["content"]["category"] == event_category(readers).hex()
+
+
+@pytest.mark.guarantee("G22", "P21")
+@pytest.mark.parametrize(
+    ("kind", "key"), [("party", "4012345000009"), ("product", "04012345666663")]
+)
+def test_member_cannot_register_another_companys_key(
+    cli: SupplyCommands, kind: str, key: str
+) -> None:
+    error = cli.fails("supply", kind, "register", key, "--as", "manufacturer-administrator")
+    assert error["code"] == "supply.foreign_prefix"

@@ -6,7 +6,6 @@ A round trip through Medlock's own code would also pass with a constant key or a
 from hashlib import shake_256
 from pathlib import Path
 
-import msgspec
 import pytest
 from cryptography.hazmat.primitives import hpke
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PrivateKey
@@ -22,13 +21,9 @@ from client.wallets.encrypted_file import KdfLimits
 from client.wallets.key_replacement import _with_new_key
 from client.wallets.wallet import new_wallet
 from node.operator.keys import NODE_KEYS, SERVICE_WALLET, new_organization, save_organization
+from tests.support.encryption import fields
 
 NAME = CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3)
-
-
-def fields(raw: bytes) -> list[bytes]:
-    """Returns the byte string fields of an encoded record, skipping its version byte."""
-    return [each for each in msgspec.msgpack.decode(raw[1:]) if isinstance(each, bytes)]
 
 
 @pytest.mark.guarantee("P2", "P15", "C5", "C13")

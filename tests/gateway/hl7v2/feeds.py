@@ -1,17 +1,20 @@
 """Sends HL7 v2 messages to a hospital's intake, and reads what it has stored."""
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from shutil import rmtree
 from typing import Any
 
 from chain.types import DAY_MS
 from gateway.epcis.service.supply import DEFAULTS
+from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.intake import Intake
 from gateway.hl7v2.message import Rejected, parse
+from gateway.hl7v2.mllp import END, START, MllpServer
 from gateway.hl7v2.unlogged import read_unlogged
 from gateway.records.reading import Opened
 from ledger.access.decision import is_restricted
@@ -20,7 +23,10 @@ from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACCESS
 from ledger.schema.record import RECORD
 from ledger.state import DecodedState, decoded
+from node.api.server.listener import open_port
+from node.clock import SystemClock
 from node.operator.hl7_senders import Sender
+from node.workers import ThreadWorkers
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, hospital, patient, served
 
@@ -83,6 +89,28 @@ class Ward:
     async def accept(self, *messages: bytes) -> None:
         for each in messages:
             assert await self.send(each) == "AA", each
+
+    async def deliver(self, data: bytes) -> str:
+        """Sends a message through an MLLP port, and returns its ACK from the code onward."""
+        sender = replace(LAB if b"|ORU^" in data else ADT, application=data.split(b"|")[2].decode())
+        with open_port("127.0.0.1", 0) as socket, closing(ThreadWorkers(1)) as workers:
+            server = MllpServer(
+                socket=socket,
+                credentials=Credentials((sender,), Path(), None),
+                accept=self.intake.accept,
+                workers=workers,
+                clock=SystemClock(),
+                connections_max=8,
+                development=False,
+            )
+            async with asyncio.TaskGroup() as tasks:
+                serving = tasks.create_task(server.run())
+                reader, writer = await asyncio.open_connection(*socket.getsockname())
+                with closing(writer):
+                    writer.write(START + data + END)
+                    frame = await reader.readuntil(END)
+                serving.cancel()
+        return frame.decode().partition("\rMSA|")[2]
 
     async def restart(
         self, *, lose_database: bool = False, meanwhile: Callable[[], object] = lambda: None

@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from chain.genesis import TESTNET_PARAMETERS, Parameters
 from client.builder import Provision
 from gateway.core import follower, index_status, retry
 from gateway.database import DatabaseProblem
@@ -24,7 +25,7 @@ from gateway.hl7v2.message import parse
 from gateway.index import record_index_follower
 from gateway.repository.caller import Caller
 from ledger import queries
-from ledger.access import decision, patient_queries
+from ledger.access import patient_queries
 from ledger.access.task_queries import identity_changes, identity_changes_open
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
@@ -302,16 +303,18 @@ async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> N
 
 @pytest.mark.guarantee("P63")
 @pytest.mark.long
-async def test_answer_does_not_confirm_a_guess_that_the_hospital_may_not_read(
-    ward: Ward, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(
+    "hospitals", [Hospitals(Parameters(duty_to_treat=0, **TESTNET_PARAMETERS))]
+)
+async def test_answer_does_not_confirm_a_guess_that_the_hospital_may_not_read(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
     await ward.accept(oru(1, pid(), "O1", HIV="positive"))
     builder = harness.builder(harness.wallet(anna))
     builder.grant_consent(anna, harness.a.gateway.chain.owner, Provision("deny"))
     await harness.finish(builder)
-    monkeypatch.setattr(decision, "has_duty_to_treat", lambda *_: False)
-    wrong, right = [await ward.send(oru(2, pid(), "O1", HIV=it)) for it in ("negative", "positive")]
+    wrong, right = [
+        await ward.deliver(oru(2, pid(), "O1", HIV=it)) for it in ("negative", "positive")
+    ]
     assert (right, wrong[:2]) == (wrong, "AE")
     await ward.accept(oru(3, pid(), "O2", K="1"))
 
@@ -671,7 +674,8 @@ async def test_chain_remembers_the_messages_that_a_database_has_lost(
     await erase(ward, anna)
     before = ward.versions()
     await ward.restart(lose_database=True, meanwhile=lambda: is_restored and backup.rename(folder))
-    await ward.accept(*reversed(erased + same_second))
+    for each in reversed(erased + same_second):
+        assert (await ward.deliver(each)).startswith("AA")
     assert (ward.versions(), await values(ward)) == (before, ["second"])
 
 
@@ -690,7 +694,7 @@ async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward
     first, second = (history.marks.of(history.hash_of(ADT.name, admission)) for _ in range(2))
     assert {first.mark[:16], first.mark[16:]}.isdisjoint((second.mark[:16], second.mark[16:]))
     await ward.harness.b.gateway.chain.commit_actions(first)
-    await ward.accept(admission)
+    assert (await ward.deliver(admission)).startswith("AA")
     assert len(ward.versions()) == 2
 
 

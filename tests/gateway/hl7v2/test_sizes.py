@@ -16,7 +16,8 @@ async def test_reactive_and_other_results_have_one_size(
     async with open_ward(hospitals, tmp_path) as ward:
         for minute, (value, flag) in enumerate([("Reactive", "A"), ("Non-reactive", "")] * 6):
             result = f"\rOBX|1|ST|75622-1^HIV 1 and 2 tests^LN||{value}|||{flag}|||F"
-            await ward.accept(oru(minute, pid(), f"O{minute}", secret=True) + result.encode())
+            message = oru(minute, pid(), f"O{minute}", secret=True) + result.encode()
+            assert (await ward.deliver(message)).startswith("AA")
         for kind in ("Observation", "DiagnosticReport"):
             records = [bytes.fromhex(each["id"]) for each in await ward.stored(kind)]
             entries = [queries.record(ward.state, each) for each in records]

@@ -1,6 +1,7 @@
 """A privacy officer sees their staff's accesses and unusual patterns, but no patient details."""
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,9 +18,10 @@ CHANGES = "/v1/gateway/identity-changes"
 
 
 @pytest.mark.guarantee("P43")
-async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_flags_unusual_accesses(harness: Harness, tmp_path: Path) -> None:
     names = {harness.a.staff["clinician"].principal: "Dr Bo Lind", bytes(16): "Anna MÜLLER, nurse"}
-    monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: names)
+    lines = [f'{principal.hex()} = "{name}"' for principal, name in names.items()]
+    (tmp_path / "hospital-a" / "staff.toml").write_text("\n".join(lines), "utf-8")
     rows = [
         ("Lindqvist", 29, "clinician", []),
         ("Stone", 31, "clinician", ["no_encounter"]),

@@ -116,7 +116,7 @@ async def test_merge_tells_a_denied_clinician_nothing_about_the_patient(harness:
     assert not (await harness.a.get(f"{url}/duplicates?patient={alike}")).document["duplicates"]
 
 
-@pytest.mark.guarantee("P49")
+@pytest.mark.guarantee("P49", "P56")
 async def test_denials_follow_moved_records(harness: Harness) -> None:
     record = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
     made = (await harness.a.post("/Observation", observation(f"Patient/{record}"))).document["id"]

@@ -315,7 +315,7 @@ async def test_separation_after_another_merge_runs_again(harness: Harness) -> No
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
 
-@pytest.mark.guarantee("P49")
+@pytest.mark.guarantee("P49", "P56")
 async def test_records_move_only_once_the_separation_is_complete_as_logged_reads(
     harness: Harness,
 ) -> None:

@@ -254,7 +254,7 @@ async def test_without_a_successor_only_the_patient_has_the_key(
     assert b"left the consortium without a successor" in refused.body
 
 
-@pytest.mark.guarantee("P10")
+@pytest.mark.guarantee("P10", "L5")
 async def test_former_members_staff_lose_access_immediately_but_its_patients_do_not(
     harness: Harness,
 ) -> None:

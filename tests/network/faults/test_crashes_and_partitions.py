@@ -14,6 +14,7 @@ pytestmark = pytest.mark.network
 PATIENT = Path(__file__).parents[3] / "configs" / "samples" / "patient" / "patient.json"
 
 
+@pytest.mark.guarantee("C13")
 async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None:
     """The simulator checks how soon commits resume, and `scripts/bench` reports the real time."""
     primary = str((await faulty_network.get("hospital-b"))["primary"])

@@ -80,6 +80,7 @@ async def test_wiped_attachments_and_a_wiped_store_are_resynced(
     await faulty_network.commit("hospital-a")
 
 
+@pytest.mark.guarantee("H3")
 async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: Testnet) -> None:
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     faulty_network.local.kill(DAMAGED)

@@ -83,6 +83,7 @@ def decide(shell: Shell, subject: str, voters: tuple[str, ...], options: str = "
     assert voted["status"] == "enacted"
 
 
+@pytest.mark.guarantee("G9")
 def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -> None:
     compare, create, countersign, install, finish = runbook("Recover from a lost quorum")
     ports, api = iter(free_ports(12)), {}

@@ -320,6 +320,7 @@ async def restore_an_outdated_backup(drill: Drill) -> None:
     await async_until(names_both_keys)
 
 
+@pytest.mark.guarantee("H2", "L6")
 async def test_each_runbook_ends_with_a_node_that_votes_and_serves_its_records(
     drill: Drill,
 ) -> None:

@@ -10,6 +10,7 @@ from tests.network.transcript import ROOT, document_shell
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
 
+@pytest.mark.guarantee("L10", "G24")
 def test_the_keys_guide_prints_the_documented_output_and_keys_survive_a_restart(
     tmp_path: Path,
 ) -> None:

@@ -74,6 +74,7 @@ def test_flipping_any_byte_invalidates_a_receipt(receipt: SavedReceipt) -> None:
 
 
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.7, 1.0])
+@pytest.mark.guarantee("C7")
 def test_the_command_rejects_a_flipped_byte(receipt: SavedReceipt, share: float) -> None:
     raw = receipt.raw
     receipt.path.write_bytes(flipped(raw, int(share * (len(raw) - 1)), 0x10))

@@ -235,6 +235,23 @@ async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
     await async_until(is_served)
 
 
+@pytest.mark.guarantee("G18")
+async def test_cut_off_node_does_not_repeat_a_read_after_a_revocation(gateways: Gateways) -> None:
+    case = await registered(gateways, "cut off")
+    consent = await gateways.grant(case.pseudonym, Provision())
+    await gateways.network.wait_for_agreement()
+    assert (await gateways.get(B, case.path, "doctor-b")).status == 200
+    await gateways.network.isolate(B)
+    try:
+        wallet = f"patient-{case.pseudonym.hex()}"
+        gateways.network.run("consent", "revoke", consent.hex(), "--as", wallet, "--node", A)
+        assert (await gateways.get(B, case.path, "doctor-b")).status == 503
+    finally:
+        gateways.network.local.heal()
+    await gateways.network.wait_for_agreement()
+
+
+@pytest.mark.guarantee("P62", "C3")
 async def test_own_records_are_readable_without_a_quorum_and_logged_later(
     gateways: Gateways,
 ) -> None:

@@ -62,7 +62,9 @@ export async function finish(network) {
   const { session, kinds, sign_out_url } = await (
     await post("finish", { ticket, state, code, signing_key })
   ).json();
-  return kinds.map((kind) => new LeasedSession(network, { ...wallet, kind }, session, sign_out_url));
+  return kinds.map(
+    (kind) => new LeasedSession(network, { ...wallet, kind }, session, sign_out_url),
+  );
 }
 
 /** A session whose key and token are only in memory, so a closed tab cannot be restored. */

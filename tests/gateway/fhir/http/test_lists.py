@@ -42,9 +42,7 @@ async def test_history_pages_list_every_version(harness: Harness) -> None:
 
 
 @pytest.mark.guarantee("P31")
-async def test_lists_enforce_scopes_and_require_people_to_name_a_patient(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_lists_enforce_scopes_and_require_people_to_name_a_patient(harness: Harness) -> None:
     liz = (await harness.liz())[0].hex()
     await harness.a.post("", transaction(patient("Ann"), observation()))
     scope = "system/Observation.rs"
@@ -63,7 +61,8 @@ async def test_lists_enforce_scopes_and_require_people_to_name_a_patient(
         entry = {"request": {"method": "GET", "url": url}}
         bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
         assert (await harness.a.post("", bundle, who="service", scope=scope)).reason == "auth.scope"
-    monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 1)
+    namesakes = (patient(f"Other{n}") for n in range(patient_searches.NAMED_PATIENTS_MAX))
+    assert (await harness.a.post("", transaction(*namesakes))).status == 200
     for url, reason in (
         ("", "search.no_person"),
         ("/_history", "search.no_person"),

@@ -1,5 +1,7 @@
 """Creating, updating and deleting a single resource."""
 
+import pytest
+
 from tests.gateway.http.harness import Harness, observation, patient
 
 
@@ -22,6 +24,7 @@ async def test_prefer_header_selects_the_response_body(harness: Harness) -> None
     assert (reported.status, reported.document["resourceType"]) == (201, "OperationOutcome")
 
 
+@pytest.mark.guarantee("C11")
 async def test_update_creates_the_next_version_and_honors_if_match(
     harness: Harness,
 ) -> None:
@@ -59,6 +62,7 @@ async def test_record_cannot_change_its_patient(harness: Harness) -> None:
     assert reply.issue["expression"] == ["Observation.subject.reference"]
 
 
+@pytest.mark.guarantee("C11")
 async def test_delete_marks_the_resource_as_entered_in_error(harness: Harness) -> None:
     made = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{made['id']}"

@@ -66,7 +66,7 @@ STRANGERS = (
 
 @pytest.mark.guarantee("H11")
 async def test_demo_keys_are_served_only_to_a_test_networks_own_page_on_this_machine(
-    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    node: Node, tmp_path: Path
 ) -> None:
     file = tmp_path / "demo.json"
 
@@ -89,6 +89,16 @@ async def test_demo_keys_are_served_only_to_a_test_networks_own_page_on_this_mac
     assert await statuses(*STRANGERS) == {404}
     assert await statuses(*own, public_url="https://node.example") == {404}
     assert await statuses(*own, trusted_proxies=["127.0.0.1"]) == {404}
-    for address in ("192.0.2.1", "::1:80"):
-        monkeypatch.setattr(web.BaseRequest, "remote", address)
-        assert await statuses(*own) == {404}
+
+
+@pytest.mark.guarantee("H11")
+async def test_demo_keys_are_not_served_to_another_machine(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "demo.json"
+    file.write_text("{}")
+    app = make_app(replace(node.solo), clock=node.clock, demo_path=file, development=True)
+    async with open_port(app) as runner:
+        for address, status in (("127.0.0.1", 200), ("192.0.2.1", 404), ("::1:80", 404)):
+            monkeypatch.setattr(web.BaseRequest, "remote", address)
+            assert (await replace(node, runner=runner).get("/app/demo.json")).status == status
