@@ -602,7 +602,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "This data has been erased or is being erased, so it cannot be written, shared "
                 "or read."
             ),
-            "Write a new record. If all of the patient's data was erased, nothing can be added.",
+            "Write a new record. If all of the patient's data was erased, register them again.",
         ),
         "sender.wrong_kind": Explanation(
             "This kind of principal may not send this action.",

@@ -19,6 +19,7 @@ from cli.importing.spool import Spool
 from cli.output import Bar, one_line, print_document, print_progress, wants_json
 from cli.session import Session, member_command
 from client.errors import ApiError
+from gateway.fhir.outcome import NEW_CARE
 from node.operator.errors import ImportIncomplete, InvalidArgument, NoTemporarySpace
 
 fhir = click.Group("fhir")
@@ -54,6 +55,8 @@ async def import_command(session: Session, path: Path, source: str) -> None:
         raise NoTemporarySpace from None
     counts = {**spool.counts, "rejected": spool.counts["rejected"]}
     print_document({**counts, "skipped": dict(sorted(spool.skipped.items()))})
+    if counts["erased"] and not wants_json():
+        print_progress(f"Erased data was left out. If any of it is new, {NEW_CARE}.")
     if counts["rejected"]:
         raise ImportIncomplete(f"{counts['rejected']} lines, entries or files were rejected")
 

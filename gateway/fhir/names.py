@@ -70,6 +70,8 @@ system is this prefix followed by the sender's name."""
 PARENT: Final = ":parent"
 """The suffix of the identifier system with which an addendum or replacement names its original."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
+RETURNED: Final = f"{EXTENSION}returned"
+"""The extension of a Patient that gives the date on which they came back after an erasure."""
 
 
 def reference_to(party: Party) -> Resource:

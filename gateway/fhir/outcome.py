@@ -11,7 +11,7 @@ from typing import Final, Literal, cast
 
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from client.fhir_json import Value
-from gateway.fhir.names import EXTENSION, MEMBER
+from gateway.fhir.names import EXTENSION, MEMBER, RETURNED
 from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS, explanation_of
 
@@ -87,6 +87,12 @@ _FORBIDDEN: Final = frozenset(
         "service.wrong_purpose",
     }
 )
+NEW_CARE: Final = (
+    "give new care its own date, and a new id and identifier (an allergy or condition needs only a "
+    "new recordedDate); send a returning Patient together with dated new care, or with today as "
+    f"the valueDate of the extension {RETURNED}"
+)
+"""How to store new care that was taken for erased care."""
 _GONE: Final = frozenset({"attachment.erased", "record.retracted", "scope.erased"})
 
 

@@ -335,7 +335,9 @@ class Ownership:
             return next(iter(numbered.values()))
         if found.type == "Patient" and text is not None:
             cause = "the Patient does not exist on this server"
-            raise problem(400, "reference.unknown", cause, f"{where}.reference", code="not-found")
+            fix = "create the Patient first, or send it in the same transaction"
+            where = f"{where}.reference"
+            raise problem(400, "reference.unknown", cause, where, code="not-found", fix=fix)
         if found.type is None and str(text).startswith(("urn:uuid:", "urn:oid:")):
             cause, where = "no entry has this fullUrl", f"{where}.reference"
             raise problem(400, "bundle.unresolved_reference", cause, where, code="not-found")

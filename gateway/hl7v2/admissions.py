@@ -79,7 +79,7 @@ def add_admission(builder: Builder, message: Message) -> None:
         text = "the visit was left out because it has no number; send PV1-19 or PID-18"
         builder.warn(message.first("PV1"), 19, "hl7v2.left_out", text)
     for segment in message.all("AL1", "IAM"):
-        _add_allergy(builder, segment)
+        _add_allergy(builder, segment, trigger)
     visit_key = key_of(visit)
     for segment in message.all("DG1"):
         _add_condition(builder, segment, visit_key, encounter)
@@ -106,7 +106,7 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
     return builder.add(Message([pv1]), "Encounter", visit, elements, defaults=defaults)
 
 
-def _add_allergy(builder: Builder, segment: Segment) -> None:
+def _add_allergy(builder: Builder, segment: Segment, trigger: str) -> None:
     allergen = datatypes.qualified_identity(segment.field(3))
     if not allergen:
         builder.warn(segment, 3, "hl7v2.left_out", "the allergy was left out; send its allergen")
@@ -130,6 +130,10 @@ def _add_allergy(builder: Builder, segment: Segment) -> None:
         elements["verificationStatus"] = coded("allergyintolerance-verification", verification)
     if segment.name == "IAM":
         elements["onsetDateTime"] = builder.time(segment, 11)
+    if (trigger, action) == ("A60", "A"):
+        elements["recordedDate"] = builder.recorded
+    else:
+        elements["recordedDate"] = builder.time(segment, 13 if segment.name == "IAM" else 6)
     source = Message([segment])
     builder.add(source, "AllergyIntolerance", allergen, elements, per_patient=True)
 

@@ -47,8 +47,16 @@ SCHEMA: Final = Primary(
         "CREATE INDEX erased_name_unpublished ON erased_name (name) WHERE is_on_chain = 0",
     ),
 )
-RESULTS: Final = frozenset({"Observation", "DiagnosticReport"})
-"""The types whose identifier may be used again for a later collection, as monitors do."""
+REPORTED: Final = {
+    "AllergyIntolerance": "date",
+    "Condition": "recorded-date",
+    "DiagnosticReport": "date",
+    "Observation": "date",
+}
+"""The types whose identifier may be used again for a later report, as monitors do, each with the
+search parameter that has the time of the report."""
+LISTED: Final = frozenset({"AllergyIntolerance", "Condition"})
+"""The types that also keep their client-assigned id when they are reported again."""
 _LOG: Final = logging.getLogger("medlock.gateway")
 _ROW: Final = Struct(f">{SUFFIX_BYTES}sIH")
 ClientId = tuple[str, str]
@@ -56,12 +64,12 @@ ClientId = tuple[str, str]
 
 
 class Identifier(NamedTuple):
-    """A name within one person. With `collected_ms`, it names only the result from that time."""
+    """A name within one person. With `reported`, it names only the report from that time."""
 
     type: str
     system: str
     value: str
-    collected_ms: int | None = None
+    reported: tuple[int, int] | None = None
 
 
 class Extent(IntEnum):
@@ -94,10 +102,10 @@ def identifiers(resource_type: str, tokens: Iterable[Token]) -> list[Identifier]
     ]
 
 
-def collected_ms(entry: Entry) -> int | None:
-    """Returns the collection time of a result, or None if `entry` is no result or has no time."""
-    times = entry.dates.get("date", ()) if entry.type in RESULTS else ()
-    return min((low for low, _ in times), default=None)
+def report_time(entry: Entry) -> tuple[int, int] | None:
+    """Returns when a result was collected, or an allergy or condition was recorded, as a range of
+    Unix ms. Returns None for other types, and if `entry` has no such time."""
+    return min(entry.dates.get(REPORTED.get(entry.type, ""), ()), default=None)
 
 
 def patient_ids(name: ClientId) -> tuple[ClientId, ...]:
@@ -143,9 +151,9 @@ class OutsideNames(BlockConsumer):
         return self._suffixes(name)[-1]
 
     def _suffixes(self, name: ClientId) -> list[bytes]:
-        # A returning patient keeps their id, but an equal suffix would link their pseudonyms.
+        # A returning patient keeps their ids, but an equal suffix would link their pseudonyms.
         found = [self._hash("id", *name)]
-        while patient_ids(name) and self._erased({found[-1]: name}):
+        while (patient_ids(name) or name[0] in LISTED) and self._erased({found[-1]: name}):
             found.append(self._hash("id", *name, len(found)))
         return found
 
@@ -179,6 +187,11 @@ class OutsideNames(BlockConsumer):
         """Returns the latest erasure of each of `names` that has one."""
         return self._erased({suffix: it for it in names for suffix in self._suffixes(it)})
 
+    def is_erased_report(self, name: ClientId, reported: tuple[int, int]) -> bool:
+        """Returns whether an erased record of a `LISTED` type had this id and `report_time`."""
+        hashes = (self._hash("at", each, reported) for each in self._suffixes(name))
+        return bool(self._erased(dict.fromkeys(hashes, name)))
+
     def erased_numbers(self, numbers: Iterable[str]) -> dict[str, ErasedName]:
         """Returns the latest erasure of each of the patient `numbers` that has one."""
         return self._erased({self._hash("number", each): each for each in numbers})
@@ -198,7 +211,7 @@ class OutsideNames(BlockConsumer):
                 found += rows.all(select.format(", ".join("?" * len(part))), part)
         return {named[name]: ErasedName(day, extent) for day, extent, name in sorted(found)}
 
-    def _hash(self, *parts: bytes | str | int | None) -> bytes:
+    def _hash(self, *parts: bytes | str | int | tuple[int, int] | None) -> bytes:
         return hmac.digest(self._key, ascii(parts).encode(), "sha256")[:SUFFIX_BYTES]
 
     def remember(self, erasure: bytes) -> None:
@@ -263,8 +276,10 @@ class OutsideNames(BlockConsumer):
                     continue
                 if entry.type == "Basic" and lost and lost == numbers:
                     yield record[-SUFFIX_BYTES:], extent  # An alias must not outlive its Patient.
+                if entry.type in LISTED and (reported := report_time(entry)):
+                    yield self._hash("at", record[-SUFFIX_BYTES:], reported), extent
                 names = identifiers(entry.type, entry.tokens.get("identifier", ()))
-                names += [each._replace(collected_ms=collected_ms(entry)) for each in names]
+                names += [each._replace(reported=report_time(entry)) for each in names]
                 for one in person if record in erased else lost:
                     yield from ((self._hash("in", one, *each), extent) for each in names)
 

@@ -7,16 +7,16 @@ from typing import Final, TypeVar
 from chain.types import DAY_MS
 from client.bundle import objects_at
 from gateway.fhir.demographics import demographics_of
-from gateway.fhir.names import EVENT_TIME, Resource
+from gateway.fhir.names import EVENT_TIME, RETURNED, Resource
 from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.ranges import parse_date
 from gateway.index.outside_names import (
     ErasedName,
     Extent,
     Identifier,
-    collected_ms,
     identifiers,
     is_erased_record,
+    report_time,
 )
 from gateway.repository.store import ResourceStore
 from ledger.identity.links import person_of
@@ -57,6 +57,12 @@ def identifiers_of(resource: Resource) -> list[Identifier]:
     return identifiers(kind, filter(None, tokens))
 
 
+def reported_since(resource: Resource, erasure: ErasedName, zone: tzinfo) -> tuple[int, int] | None:
+    """Returns the `report_time` of `resource`, unless it precedes the day of `erasure`."""
+    reported = report_time(Extractor(zone).entry(resource))
+    return reported if reported and reported[1] > erasure.day * DAY_MS else None
+
+
 class ErasedCare:
     """What was erased of one person, whose pseudonym is `patient` unless they are unknown. `sent`
     are the Patients that a write has for them, and `erased_ids` the erasures of those Patients'
@@ -95,7 +101,7 @@ class ErasedCare:
             key: erased[name]
             for key, names in named.items()
             for name in names
-            if name in erased and not self._is_later_result(new[key], name, erased[name])
+            if name in erased and not self._is_later_report(new[key], name, erased[name])
         }
         visits = {key: it for key, it in new.items() if it["resourceType"] == "Encounter"}
         for key, erasure in list(found.items()):
@@ -127,7 +133,7 @@ class ErasedCare:
 
     def _is_past(self, resource: Resource, erasure: ErasedName) -> bool | None:
         """Returns whether `resource` precedes the day of `erasure`, or None if it does not say."""
-        extensions = (it for _, it in objects_at(resource, ("extension",)))
+        extensions = [it for _, it in objects_at(resource, ("extension",))]
         events = [it.get("valueInstant") for it in extensions if it.get("url") == EVENT_TIME]
         # A recent message proves nothing, because routine updates repeat old facts.
         if any(_precede(events, erasure, self._zone)):
@@ -136,13 +142,14 @@ class ErasedCare:
         if not all(_precede([it.get("start") for it in periods], erasure, self._zone)):
             return False
         times = [*map(resource.get, _TIMES), *(it.get("end") for it in periods)]
-        return min(_precede(times, erasure, self._zone), default=None)
+        times += [it.get("valueDate") for it in extensions if it.get("url") == RETURNED]
+        is_past = min(_precede(times, erasure, self._zone), default=None)
+        # A message about a new visit lists an allergy with the date on which it was first found.
+        return None if is_past and events and resource["resourceType"] in _STANDING else is_past
 
-    def _is_later_result(self, resource: Resource, name: Identifier, erasure: ErasedName) -> bool:
-        at_ms = collected_ms(Extractor(self._zone).entry(resource))
-        if at_ms is None or at_ms < erasure.day * DAY_MS:
-            return False
-        return not self.names([name._replace(collected_ms=at_ms)])
+    def _is_later_report(self, resource: Resource, name: Identifier, erasure: ErasedName) -> bool:
+        reported = reported_since(resource, erasure, self._zone)
+        return reported is not None and not self.names([name._replace(reported=reported)])
 
     def _check_forgotten(self, indexed: Iterable[bytes]) -> None:
         if any(is_erased_record(self._state, each) for each in indexed):

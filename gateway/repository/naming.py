@@ -6,7 +6,7 @@ erased name brings nothing back. All functions are blocking, and raise `FhirProb
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from chain.errors import Rejected
@@ -14,9 +14,11 @@ from gateway.fhir.bundles import Entry
 from gateway.fhir.demographics import demographics_of
 from gateway.fhir.identity import IMPORT_ID_DIGITS, to_record
 from gateway.fhir.names import KEY_SYSTEM
-from gateway.fhir.outcome import Issue, problem, problem_for
+from gateway.fhir.outcome import NEW_CARE, Issue, problem, problem_for
 from gateway.fhir.planning import Step
 from gateway.index.outside_names import (
+    LISTED,
+    REPORTED,
     ClientId,
     ErasedName,
     Identifier,
@@ -26,7 +28,7 @@ from gateway.index.outside_names import (
 )
 from gateway.repository.client_ids import VERSION_CONFLICT, is_current
 from gateway.repository.context import Context
-from gateway.repository.erased_care import ErasedCare, identifiers_of
+from gateway.repository.erased_care import ErasedCare, identifiers_of, reported_since
 from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.identity.links import person_of
@@ -55,28 +57,45 @@ def with_aliases(names: Iterable[ClientId]) -> set[ClientId]:
 def check_unused(store: ResourceStore, entries: Sequence[Entry]) -> dict[ClientId, list[bytes]]:
     """Checks that the ids that `entries` create are available, and maps each to the deleted records
     that once had it. Raises `Rejected` if a concurrent request has taken one."""
-    if not (named := new_ids(entries)):
-        return {}
-    state = decoded(store.chain.state)
+    named, state = new_ids(entries), decoded(store.chain.state)
     # The index is read first, because an erasure moves a name from there to the erased ones.
     earlier = store.names.with_ids(named)
-    found = store.names.erased_ids(each for each in named if not patient_ids(each))
-    erased = {name: each.code for name, each in found.items()}
+    erased: dict[ClientId, str] = {}
     for name, records in earlier.items():
         if any(is_erased_record(state, each) for each in records):
-            if patient_ids(name):
-                raise Busy("gateway.behind", "the gateway is still erasing this patient")
-            erased.setdefault(name, "record.erased")
+            if patient_ids(name) or name[0] in LISTED:
+                raise Busy("gateway.behind", "the gateway is still erasing these records")
+            erased[name] = "record.erased"
         elif any(is_current(store, each) for each in records):
             raise Rejected(VERSION_CONFLICT, "record")
+    # An update could put the erased content in the place of a later report.
+    written = named | {
+        (it.request.type, it.request.own_id): it
+        for it in entries
+        if it.resource and it.request and it.request.own_id and it.request.type in LISTED
+    }
+    erased.update(_erased_ids(store, written))
     for name in filter(patient_ids, named):
         if erasures := _erasures_of_patient_id(store, name):
             # Without new care, planning could fail for a reason that hides the erasure.
             care = ErasedCare(store, None, (), erasures)
             if not any(care.is_dated_later(each.resource or {}) for each in entries):
                 erased[name] = "patient.erased"
-    _reject_erased((named[name], code) for name, code in erased.items())
+    _reject_erased((written[name], code) for name, code in erased.items())
     return earlier
+
+
+def _erased_ids(
+    store: ResourceStore, written: Mapping[ClientId, Entry]
+) -> Iterator[tuple[ClientId, str]]:
+    """Yields the erased ids of records among `written` that come without a later report, each with
+    an error code."""
+    found = store.names.erased_ids(each for each in written if not patient_ids(each))
+    for name, erasure in found.items():
+        resource = written[name].resource if name[0] in LISTED else None
+        reported = reported_since(resource, erasure, store.time_zone) if resource else None
+        if reported is None or store.names.is_erased_report(name, reported):
+            yield name, erasure.code
 
 
 def _erasures_of_patient_id(store: ResourceStore, name: ClientId) -> list[ErasedName]:
@@ -89,7 +108,7 @@ def check_not_erased(context: Context, state: DecodedState, steps: Sequence[Step
     """Rejects `steps` that bring back erased care, or an erased patient without new care."""
     by_patient = defaultdict(list)
     for step in steps:
-        is_relevant = step.action == "create" or step.type == "Patient"
+        is_relevant = step.action == "create" or step.type == "Patient" or _replaces_report(step)
         if is_relevant and step.entry.resource and (record := to_record(step.id or "")):
             by_patient[owner_of(record)].append(step)
     patients = [it for it in by_patient if queries.organization_of_owner(state, it) is None]
@@ -98,6 +117,15 @@ def check_not_erased(context: Context, state: DecodedState, steps: Sequence[Step
         with context.store.vault.database.reading():
             found = [_erased_entries(context, state, it, by_patient[it]) for it in patients]
         _reject_erased(each for entries in found for each in entries)
+
+
+def _replaces_report(step: Step) -> bool:
+    """Returns whether `step` is a conditional update that could overwrite a later report with an
+    erased one. An undated allergy may have come back with a new visit instead."""
+    request = step.entry.request
+    if step.type == "AllergyIntolerance" and "recordedDate" not in (step.resource or ()):
+        return False
+    return step.action == "update" and step.type in REPORTED and bool(request and request.query)
 
 
 def _is_named(step: Step) -> bool:
@@ -125,17 +153,18 @@ def _erased_entries(
     is_copy = is_service and any(
         it and (it.method != "POST" or it.if_none_exist) for it in requests
     )
-    has_new_care = any(care.is_dated_later(new[it]) for it in new if it not in erased)
-    if care.erasure and is_copy and (is_unknown or erased_ids) and not has_new_care:
+    kept = (each.resource or {} for index, each in entries.items() if index not in erased)
+    has_returned = any(map(care.is_dated_later, kept))
+    if care.erasure and is_copy and (is_unknown or erased_ids) and not has_returned:
         return [(entries[index], "patient.erased") for index in sorted(naming)]
     return [(entries[index], each.code) for index, each in erased.items()]
 
 
 def _reject_erased(erased: Iterable[tuple[Entry, str]]) -> None:
     text = "the resource was erased, or dates from before its patient's erasure"
-    fix = "send only new care; to register a returning patient, use POST or include the new care"
     issues = (
-        Issue("deleted", code, text, (it.request_expression("url"),), fix) for it, code in erased
+        Issue("deleted", code, text, (it.request_expression("url"),), NEW_CARE)
+        for it, code in erased
     )
     if (error := problem_for(410, issues)) is not None:
         raise error

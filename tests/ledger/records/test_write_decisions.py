@@ -66,6 +66,8 @@ def test_only_a_reader_changes_a_record(
         assert not harness.submit(name, change).ok
         result = harness.submit("gateway-a", replace(change, actor=person(name)))
         assert result.code == "record.not_reader"
+    # Only the gateway can see whether the change would redirect a feed.
+    assert harness.submit("nurse-a", change).code == "sender.wrong_kind"
     assert harness.submit("gateway-a", replace(change, actor=person("nurse-a"))) == OK
 
 

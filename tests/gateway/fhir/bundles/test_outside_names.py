@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 
+from chain.types import DAY_MS
 from cli.importing import sending
+from gateway.hl7v2.datatypes import coded
 from gateway.hl7v2.resources import RESTRICTED
 from ledger.access.task_queries import identity_changes_open
 from ledger.ids import restricted_category
@@ -278,3 +280,76 @@ async def test_replay_does_not_revive_what_was_deleted_and_then_erased(
     update = sent_today(ward, adt("A31", 2, LIZ, "", PENICILLIN))
     assert await ward.send(update) == "AA hl7v2.erased"
     assert ward.versions() == before
+
+
+@pytest.mark.parametrize("kind", ["record", "patient"])
+@pytest.mark.parametrize("way", ["AL1", "IAM", "id", "identifier"])
+async def test_erased_allergy_is_stored_if_it_is_reported_again(
+    ward: Ward, way: str, kind: str
+) -> None:
+    async def report(sign: str, hour: int, run: int) -> list[str]:
+        at = f"{today(ward).replace('-', '')}{hour}00"
+        if way == "AL1":
+            await ward.send(
+                sent_today(ward, adt("A31", run, LIZ, "", f"{PENICILLIN}||{sign}|{at}"))
+            )
+        elif way == "IAM":
+            added = f"EVN||{at}", LIZ, f"IAM|1||PEN^Penicillin^L||{sign}|A"
+            await ward.send(sent_today(ward, message("ADT^A60", run, *added)))
+        else:
+            allergy: dict[str, Any] = {
+                "resourceType": "AllergyIntolerance",
+                "clinicalStatus": coded("allergyintolerance-clinical", "active"),
+                "patient": {"reference": f"Patient/{liz.hex()}"},
+                "recordedDate": f"{today(ward)}T{hour}:00:00Z",
+                "reaction": [{"manifestation": [{"text": sign}]}],
+                way: "a" if way == "id" else [{"system": "urn:a", "value": "a"}],
+            }
+            url = "/AllergyIntolerance" + ("/a" if way == "id" else "?identifier=urn:a|a")
+            reply = await ward.harness.a.put(url, allergy, who="service")
+            assert reply.status == 201 or b"recordedDate" in reply.body
+        stored = await ward.stored("AllergyIntolerance")
+        return [each["reaction"][0]["manifestation"][0]["text"] for each in stored]
+
+    liz = (await register(ward))[:16]
+    assert await report("Rash", 10, 1) == ["Rash"]
+    (old,) = await ward.stored("AllergyIntolerance")
+    await erase(ward.harness, liz, bytes.fromhex(old["id"]) if kind == "record" else None)
+    await ward.harness.settled()
+    if kind == "patient":
+        liz = (await register(ward))[:16]
+    assert await report("Rash", 10, 2) == []
+    assert await report("Shock", 11, 3) == ["Shock"]
+    # Each new visit of a returning patient may state their allergies again.
+    if (way, kind) != ("AL1", "patient"):
+        assert await report("Rash", 10, 4) == ["Shock"]
+
+
+@pytest.mark.parametrize("way", ["PUT", "import", "feed"])
+async def test_returning_patient_is_registered_before_their_care(
+    ward: Ward, importer: Importer, way: str
+) -> None:
+    async def send(run: int, **more: Any) -> int:
+        if way == "PUT":
+            await ward.harness.a.put("/Patient/1", patient("Liz", id="1", **more), who="service")
+        elif way == "import":
+            importer.write("a.ndjson", [patient("Liz", id="1", **more)])
+            await importer.counts()
+        else:
+            at_ms = ward.harness.clock.now_ms + (DAY_MS if more else 0)
+            event = f"EVN||{datetime.fromtimestamp(at_ms / 1_000, UTC):%Y%m%d}0000"
+            await ward.send(sent_today(ward, message("ADT^A28", run, event, LIZ)))
+        return len(await ward.stored("Patient"))
+
+    if way == "feed":
+        await register(ward)
+    assert await send(1) == 1
+    await erase(ward.harness, *await ward.people("Patient"))
+    await ward.harness.settled()
+    assert await send(2) == 0
+    refused = await ward.harness.a.post("/Observation", observation("Patient/1"), who="service")
+    assert "create the Patient first" in refused.issue["diagnostics"]
+    returned = {"url": "urn:medlock:extension:returned", "valueDate": today(ward)}
+    assert await send(3, extension=[returned]) == 1
+    await ward.accept(sent_today(ward, adt("A01", 4, LIZ, "V2", f"{PENICILLIN}|||19990101")))
+    assert await ward.people("AllergyIntolerance") == await ward.people("Patient")
