@@ -300,7 +300,7 @@ class Index:
 
 def _only_names(entry: Entry) -> Entry:
     tokens = {"identifier": entry.tokens.get("identifier", ())}
-    dates = {"date": entry.dates.get("date", ())}
+    dates = {each: entry.dates.get(each, ()) for each in ("date", "recorded-date")}
     return Entry(entry.type, "", tokens, {}, dates, {}, {}, {}, {}, (), ())
 
 
