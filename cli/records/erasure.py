@@ -49,8 +49,8 @@ erasure = click.Group("erasure")
 )
 @click.option(
     "--category",
-    help="Erase only this category: emergency-summary or restricted under all of the person's "
-    "IDs, or general or a category ID under one.",
+    help="Erase only this category: general, emergency-summary or restricted under all of the "
+    "person's IDs, or another category ID under one.",
 )
 @require(
     lambda given: not given["records"] or given["category"] is None,

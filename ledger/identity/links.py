@@ -184,7 +184,8 @@ def remove_link(request: Request, patient: bytes, other: bytes) -> None:
 
 
 def record_recovery(request: Request, patient: bytes) -> None:
-    """Records that a hospital has replaced the patient's keys, so that their joins lapse."""
+    """Records that a hospital has replaced or withdrawn the patient's keys, so that their joins and
+    erasure requests lapse."""
     entry = replace(_entry(request.state, patient), recovered_ms=request.block.timestamp_ms)
     PATIENT_LINKS.put(request.state, patient, entry=entry)
 

@@ -25,7 +25,12 @@ def register(request: Request, action: PatientRegister) -> None:
         raise Rejected("patient.not_registrar", "patient")
     check_new(request.state, action.patient, "patient")
     entry = PrincipalEntry(
-        request.principal.organization, "patient", (), None, identity=action.identity
+        request.principal.organization,
+        "patient",
+        (),
+        None,
+        identity=action.identity,
+        general=action.category,
     )
     request.registered = action.patient
     PRINCIPAL.put(request.state, action.patient, entry=entry)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.consents import revoke_permissions
 from ledger.identity import key_changes, persons
-from ledger.identity.links import person_of
+from ledger.identity.links import person_of, record_recovery
 from ledger.identity.proxies import check_registered, revoke_proxies
 from ledger.records.scopes import is_key_erased
 from ledger.request import Request
@@ -62,6 +62,7 @@ def remove_keys(request: Request, patient: bytes) -> None:
     """Removes provisional keys, and revokes the patient's permissions and proxy appointments."""
     revoke_permissions(request, patient)
     revoke_proxies(request, patient)
+    record_recovery(request, patient)
     _update(request, patient, signing_keys=(), encryption_key=None)
 
 

@@ -133,7 +133,9 @@ def _parts(
     categories: dict[bytes, bytes | None] = dict.fromkeys(patients)
     if (named := whole.category) is not None:
         source = next((it for it in patients if named in derived_categories(it).values()), owner)
-        translated = ((each, counterpart(named, source, each)) for each in patients)
+        translated = (
+            (each, legal_holds.matching_category(state, named, source, each)) for each in patients
+        )
         used = [each for each in translated if legal_holds.written_under(state, *each) != []]
         categories = dict(used or [(owner, named)])
     for patient, category in categories.items():
@@ -216,7 +218,7 @@ def obstacle_of(
     if (
         not authority
         or entry.requested_ms < authority.linked_ms
-        or _has_lapsed(state, entry, at_ms)
+        or _has_lapsed(state, patient, entry, at_ms)
     ):
         return "void"
     if not _is_settled(state, authority, entry.category, at_ms):
@@ -227,14 +229,19 @@ def obstacle_of(
     return "hold" if is_held(state, patient, entry) else None
 
 
-def _has_lapsed(state: EntryReader, entry: ErasureEntry, at_ms: int) -> bool:
-    """Returns True if the requester has lost the right to make the request."""
+def _has_lapsed(state: EntryReader, patient: bytes, entry: ErasureEntry, at_ms: int) -> bool:
+    """Returns True if the requester has no right to this part for the id `patient` now."""
     owner = owner_of(entry.request)
     if entry.by_staff:
         signer = Signer(entry.requested_by, entry.requested_ms)
         return is_void(state, signer) or _person_has_keys(state, owner)
     if has_ended(state, entry.mandate, at_ms) or not has_keys(state, owner):
         return True
+    # Keys that the hospital has replaced or withdrawn may have been in the wrong hands.
+    if entry.requested_ms <= person_of(state, owner).recovered_ms(owner):
+        return True
+    if entry.mandate and entry.category:
+        return not _may_erase(state, entry.mandate, patient, entry.category)
     return not all(is_within_mandate(state, entry.mandate, each) for each in entry.records)
 
 
@@ -243,11 +250,14 @@ def is_within_mandate(state: EntryReader, mandate: Mandate | None, record: bytes
     `record`. The record may have moved since the request, or be a file that it did not name."""
     if mandate is None:
         return True
+    target = target_of(state, record)
+    return target is not None and _may_erase(state, mandate, target.patient, target.category)
+
+
+def _may_erase(state: EntryReader, mandate: Mandate, patient: bytes, category: bytes) -> bool:
     appointment = APPOINTMENT.get(state, mandate.patient, mandate.proxy)
-    if appointment is None or (target := target_of(state, record)) is None:
-        return False
-    category = counterpart(target.category, target.patient, mandate.patient)
-    return covers(appointment, "erasure", (category,))
+    translated = counterpart(category, patient, mandate.patient)
+    return appointment is not None and covers(appointment, "erasure", (translated,))
 
 
 def _is_settled(

@@ -10,7 +10,7 @@ from chain.errors import Rejected
 from ledger.authority import is_data_controller
 from ledger.identity.links import person_of
 from ledger.identity.proxies import check_registered
-from ledger.ids import OWNER_BYTES, counterpart, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, are_built_in, counterpart, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
@@ -68,7 +68,7 @@ def _is_author(request: Request, hold: HeldScope) -> bool:
     """Returns True if the sender's organization has data that its new `hold` would cover."""
     patient = owner_of(hold.hold)
     return any(
-        overlaps(request.state, [_translated(hold, each)], each, None)
+        overlaps(request.state, [_translated(request.state, hold, each)], each, None)
         for each in person_of(request.state, patient).merged(patient)
     )
 
@@ -106,8 +106,18 @@ def _holds_entry(state: EntryReader, patient: bytes) -> HoldsEntry:
     return ACTIVE_HOLDS.get(state, patient) or _NO_HOLDS
 
 
-def _translated(hold: HeldScope, patient: bytes) -> HeldScope:
-    category = hold.category and counterpart(hold.category, owner_of(hold.hold), patient)
+def matching_category(state: EntryReader, category: bytes, patient: bytes, other: bytes) -> bytes:
+    """Like `counterpart`, but also translates the general category of `patient`."""
+    is_random = patient != other and not are_built_in((category,), patient)
+    if is_random and category == check_registered(state, patient, "category").general:
+        return check_registered(state, other, "category").general or category
+    return counterpart(category, patient, other)
+
+
+def _translated(state: EntryReader, hold: HeldScope, patient: bytes) -> HeldScope:
+    category = hold.category and matching_category(
+        state, hold.category, owner_of(hold.hold), patient
+    )
     return replace(hold, category=category)
 
 
@@ -115,7 +125,9 @@ def holds_on(state: EntryReader, patient: bytes) -> list[HeldScope]:
     """Returns the active legal holds on `patient` and the ids merged with it, with their categories
     translated to those of `patient`."""
     merged = person_of(state, patient).merged(patient)
-    return [_translated(hold, patient) for it in merged for hold in _holds_entry(state, it).holds]
+    return [
+        _translated(state, hold, patient) for it in merged for hold in _holds_entry(state, it).holds
+    ]
 
 
 def last_lifted_ms(state: EntryReader, patient: bytes) -> int:

@@ -102,7 +102,7 @@ class PatientLink(Record, frozen=True):
 
 class PatientLinksEntry(Record, frozen=True):
     """A patient's direct links, sorted by the other patient's id. At most one is `replaced-by`.
-    `recovered_ms` is the time of the patient's latest key recovery, or 0."""
+    `recovered_ms` is the time of the patient's latest key recovery or withdrawal, or 0."""
 
     links: Annotated[tuple[PatientLink, ...], Meta(max_length=LINKS_MAX)]
     recovered_ms: Milliseconds

@@ -1,6 +1,7 @@
 """Who can request an erasure, which of a person's IDs it covers, and what delays or ends it."""
 
 import pytest
+from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.access import patient_queries as queries
@@ -8,11 +9,14 @@ from ledger.ids import restricted_category
 from ledger.records.scopes import scope_of
 from ledger.schema import care
 from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest, HoldLift
+from ledger.schema.identity import PatientRegister
+from ledger.schema.identity_change import IdentityCancel
 from ledger.state import decoded
 from tests.ledger.consent_harness import (
     ANNA,
     HOSPITAL_A,
     IMAGING,
+    appointment,
     case_of,
     consent_of,
     erasure,
@@ -20,15 +24,19 @@ from tests.ledger.consent_harness import (
     hold,
 )
 from tests.ledger.harness import (
+    GENERAL,
     Harness,
     digest,
     first_keys,
     join_proposal,
+    key,
     merger,
+    new_change,
     opening,
     person,
     put,
     record_of,
+    recovery,
     registration,
     separation,
 )
@@ -274,3 +282,49 @@ def test_staff_never_erase_around_a_person_with_keys(
         link(harness)
     assert approve_all(harness) == {"erasure.void"}
     assert harness.submit(sender, erasure("again", patient)).code == "erasure.patient_has_keys"
+
+
+@pytest.mark.parametrize(
+    ("sender", "category", "is_held", "expected"),
+    [
+        ("anna", GENERAL, False, {"anna", "merged", "joined"}),
+        ("anna", GENERAL, True, {"joined"}),
+        ("carol", GENERAL, False, {"anna"}),
+        ("anna", IMAGING, False, {"merged", "joined"}),
+    ],
+)
+def test_general_category_is_erased_and_held_under_every_id(
+    harness: Harness, sender: str, category: bytes, expected: set[str], *, is_held: bool
+) -> None:
+    links = (("merged", "gateway-a", merger), ("joined", "gateway-b", join_proposal))
+    for name, gateway, proposal in links:
+        registered = PatientRegister(person(name), IMAGING, digest(f"seals {name}"))
+        assert harness.submit(gateway, registered, put(record_of(name, "x"), name, IMAGING)).ok
+        assert harness.approved(gateway, proposal(name, "anna"), "anna").ok
+    harness.pass_time(WAIT_MS)
+    limited = appointment("carol", "erasure", categories=[GENERAL], new=True)
+    assert harness.submit("anna", limited, approvals=[("carol", key("carol"))]).ok
+    if is_held:
+        assert harness.submit("admin-a", hold("hold", "merged", IMAGING)).ok
+    assert harness.submit(sender, erasure(category=category)).ok
+    approve_all(harness)
+    assert erased(harness, "merged", "joined") == expected
+
+
+def test_recovery_voids_what_the_lost_keys_requested(harness: Harness) -> None:
+    assert harness.submit("anna", erasure()).ok
+    assert harness.give_keys("doctor-a", recovery("anna", "anna"), "anna").ok
+    assert approve_all(harness) == {"erasure.void"}
+    assert harness.submit("anna", erasure("again")).ok
+    assert harness.submit("admin-a", ErasureApprove(case_of("anna", "again"))).ok
+
+
+def test_new_keys_do_not_revive_what_withdrawn_keys_requested(harness: Harness) -> None:
+    first = first_keys("twin")
+    assert harness.give_keys("doctor-a", first, "twin").ok
+    assert harness.submit("twin", erasure(patient="twin", record=record_of("twin", "x"))).ok
+    for each in ("auditor-a", "doctor-a"):
+        assert harness.submit(each, IdentityCancel(first.change)).ok
+    second = replace(first, change=new_change("twin", "again"))
+    assert harness.give_keys("doctor-a", second, "twin").ok
+    assert approve_all(harness) == {"erasure.void"}
