@@ -299,7 +299,7 @@ class Harness:
             card(self.anna), self.anna.signing_key, self.a.chain.recipient
         )
         records = [builder.put(content, key) for content in contents]
-        assert (await self.finish(builder)).ok
+        await self.a.chain.send(self.sign(builder))
         self.general = key
         if keep:
             self.a.vault.store_write_keys(key)

@@ -117,7 +117,8 @@ async def ask(ward: Ward, method: str, path: str, resource: Any = None, **more: 
 def fhir(*request: Any, given: Any = None, **more: Any) -> Callable[[Ward], Awaitable[Send]]:
     async def prepare(ward: Ward) -> Send:
         first = given or {"resourceType": "Practitioner"}
-        assert await ask(ward, "PUT", f"/{first['resourceType']}/given", first | {"id": "given"})
+        path = f"/{first['resourceType']}/given"
+        assert await ask(ward, "PUT", path, first | {"id": "given"}, who="service")
         return partial(ask, ward, *request, **more)
 
     return prepare

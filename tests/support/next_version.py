@@ -29,7 +29,7 @@ EDITS: Final = {
         "    encryption_key: EncryptionKey\n    purposes: Purposes = ()\n": (
             "    ward: Unsigned = 0\n"
         ),
-        "    revoked_ms: Milliseconds | None = None\n    identity: RecordId | None = None\n": (
+        "    identity: RecordId | None = None\n    other_roles: OtherRoles = ()\n": (
             "    ward: Unsigned = 0\n"
         ),
     },

@@ -843,7 +843,6 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
     (("consent", "grant", "hospital-b", "--from", "2020-01-01"), "validity.retroactive"),
     (("emergency", "close", "00" * 32), "sender.wrong_kind"),
     (("access", "dispute", "00" * 40), "access.unknown"),
-    (("erasure", "approve", "00" * 32), "sender.wrong_kind"),
     (("legal-hold", "lift", "00" * 32), "sender.wrong_kind"),
     (("proxy", "revoke", "00" * 16), "proxy.not_appointed"),
 )
@@ -853,7 +852,8 @@ def test_ledger_rejections_include_the_rule(cli: PatientCommands) -> None:
     with cli.cosigning(cli.patient) as own:
         itself = cli.fails("proxy", "appoint", *own, "--permission", "read", "--as", cli.patient)
     assert "proxy.self_appointed" in itself["cause"]
-    for arguments, code in REFUSED:
+    asked = cli.ok("erasure", "request", "--as", cli.patient)["erasure"]
+    for arguments, code in (*REFUSED, (("erasure", "approve", asked), "sender.wrong_kind")):
         failure = cli.fails(*arguments, "--as", cli.patient)
         assert (failure["number"], failure["exit_code"]) == ("E033", 1)
         assert code in failure["cause"]

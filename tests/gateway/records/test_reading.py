@@ -485,11 +485,7 @@ async def test_failed_record_does_not_affect_others(harness: Harness) -> None:
 
 async def test_many_records_are_logged_in_several_entries(harness: Harness) -> None:
     contents = [f"{number}".encode() for number in range(130)]
-    await harness.register(TEXT)
-    builder = harness.a.chain.builder()
-    assert harness.general is not None
-    records = [builder.put(each, harness.general) for each in contents]
-    await harness.a.chain.commit(builder)
+    records = await harness.register(*contents)
     opened = await harness.a.reader.open(harness.a.requester(), records)
     assert [each.content for each in opened] == contents
     assert sorted(len(each.records) for each in harness.accesses()) == [2, 128]

@@ -266,7 +266,8 @@ def lease_key(_: EdgeCaseHarness, run: str) -> Scenario:
     yield step
     yield by("hospital-a-admin", LeaseDelegate(person(service), ("clinician",)))
     new = f"new {run}"
-    yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000))
+    roles = (person(f"{new} as an auditor"),)
+    yield example(service, KeyLease(person(new), "clinician", key(new).public, 5_000, roles))
 
 
 def register(_: EdgeCaseHarness, run: str) -> Scenario:

@@ -86,7 +86,7 @@ async def test_cost_does_not_jump_at_the_inline_attachment_limit(
 ) -> None:
     pids = [each["pid"] for each in gateways.network.nodes().values()]
     subject = f"Patient/{(await gateways.create(A, patient('Notes'))).hex()}"
-    count = 200
+    count = 100  # Few enough to fit inline although each record is padded to 2 KiB.
     limit = NEW_NETWORK.inline_attachment_bytes_max // count
 
     async def cost_s(characters: int) -> float:
