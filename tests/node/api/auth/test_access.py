@@ -254,7 +254,6 @@ async def test_another_members_administrator_cannot_operate_this_node(node: Node
     assert (reply.status, reply.document["error"]) == (400, "invalid_scope")
 
 
-@pytest.mark.guarantee("C1")
 def test_route_without_an_access_rule_prevents_startup(
     consortium: Consortium, tmp_path: Path
 ) -> None:

@@ -45,7 +45,6 @@ async def raw(node: Node, *pieces: bytes) -> bytes:
     return answer
 
 
-@pytest.mark.guarantee("P1", "C9")
 @pytest.mark.parametrize("listen", ["0.0.0.0:0", "[::]:0", "10.0.0.1:0", "example.org:0"])
 async def test_requires_tls_except_on_loopback(solo: Solo, listen: str) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
