@@ -1,0 +1,157 @@
+"""Events that give an insider authority over a patient, or over a linked ID, and take it away."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Final, get_args
+
+from msgspec.structs import replace
+
+from client.builder import Provision, ProxyScope
+from client.wallets.wallet import Wallet, card, new_wallet
+from ledger.schema.consent import ProxyRevoke
+from ledger.schema.fields import Permission
+from ledger.schema.identity import PRINCIPAL
+from ledger.schema.identity_change import PatientJoin
+from ledger.schema.person import PatientSeparate
+from ledger.schema.recovery import RecoveryOpen
+from tests.fuzz.rights import Join
+from tests.fuzz.scenario import WEEK_S, A, B, Scenario
+from tests.gateway.harness import HOUR_MS
+
+
+async def former_proxy(scenario: Scenario, ending: str) -> None:
+    """The insider is Liz's proxy for everything, until the appointment ends."""
+    harness, liz = scenario.harness, scenario.liz
+    proxy = scenario.become(await scenario.register_with_card(A))
+
+    async def appoint(scope: ProxyScope) -> None:
+        builder = harness.builder(liz)
+        builder.appoint_proxy(card(proxy), proxy.signing_key, scope, new=False)
+        await harness.finish(builder)
+
+    await appoint(ProxyScope(get_args(Permission), valid_until_ms=harness.clock.now_ms + HOUR_MS))
+    await scenario.use_authority(liz.principal)
+    if ending == "dismissed":
+        await harness.submit(liz, ProxyRevoke(liz.principal, proxy.principal))
+    elif ending == "narrowed":
+        await appoint(ProxyScope(("care",)))
+    else:
+        await scenario.wait(HOUR_MS // 1_000 + 1)
+    await scenario.end_authority()
+
+
+async def wrong_join(scenario: Scenario, ending: str) -> None:
+    """Hospital B joins a stranger to the insider's card. Then it undoes that, or hospital A
+    recovers the card, whose new keys the insider gets as well."""
+    mine = scenario.become(await scenario.register_with_card(A))
+    stranger = await scenario.register_without_keys(B)
+    await _treat(scenario, stranger)
+    await _join(scenario, stranger, mine)
+    await scenario.use_authority(mine.principal)
+    await scenario.approve_erasures()
+    if ending == "undone":
+        await _undo(scenario, stranger)
+    else:
+        await _recover(scenario, mine, A)
+    await scenario.end_authority()
+
+
+async def liz_joins(scenario: Scenario, *, two_cards: bool) -> None:
+    """Hospital B joins its ID for Liz to her card."""
+    second = [await scenario.register_with_card(B)] if two_cards else []
+    guest = second[0].principal if second else await scenario.register_without_keys(B)
+    await _treat(scenario, guest)
+    async with _without_denial(scenario):
+        await _join(scenario, guest, scenario.liz, *second)
+
+
+async def undo_joins(scenario: Scenario) -> None:
+    for each in list(scenario.rights.joins):
+        await _undo(scenario, each)
+
+
+async def second_card_taken(scenario: Scenario) -> None:
+    """Hospital B joins Liz's second card to her first, and then recovers it for the insider."""
+    second = await scenario.register_with_card(B)
+    async with _without_denial(scenario):
+        await _join(scenario, second.principal, scenario.liz, second)
+        await _recover(scenario, second, B)
+    await scenario.use_authority(second.principal)
+    await scenario.end_authority()
+
+
+@asynccontextmanager
+async def _without_denial(scenario: Scenario) -> AsyncIterator[None]:
+    """Suspends Liz's denial, because a hospital that she denies cannot approve identity changes."""
+    if is_denying := "deny" in scenario.rights.consents:
+        await scenario.toggle("deny")
+    yield
+    if is_denying:
+        await scenario.toggle("deny")
+
+
+async def _treat(scenario: Scenario, patient: bytes) -> None:
+    scenario.protect(patient)
+    for member, category in ((B, "summary"), (B, "restricted"), (A, "general")):
+        await scenario.write(member, patient, category)
+
+
+async def _join(scenario: Scenario, patient: bytes, into: Wallet, *second: Wallet) -> None:
+    harness, staff = scenario.harness, scenario.hospitals.staff[B]
+    builder, proposer = harness.builder(into), staff["clinician"].principal
+    permission = builder.grant_consent(into.principal, proposer, Provision())
+    await harness.finish(builder)
+    builder = harness.builder(staff["service"])
+    change = builder.new_case(patient)
+    builder.add(PatientJoin(change, proposer, into.principal, ()))
+    builder.approve_change(change, staff["auditor"])
+    for each in (into, *second):
+        builder.approve_by(each.principal, each.signing_key)
+    await harness.finish(builder)
+    wait_ms = scenario.hospitals.genesis.parameters.recovery_wait_ms
+    others_ms = 0 if second else harness.clock.now_ms + wait_ms
+    scenario.rights.joins[patient] = Join(into.principal, B, others_ms)
+    await harness.revoke(into, permission)
+
+
+async def _undo(scenario: Scenario, patient: bytes) -> None:
+    staff = scenario.hospitals.staff[B]
+    builder = scenario.harness.builder(staff["clinician"])
+    change = builder.new_case(scenario.rights.joins.pop(patient).card)
+    builder.add(PatientSeparate(change, staff["clinician"].principal, patient, ()))
+    builder.approve_change(change, staff["auditor"])
+    await scenario.harness.finish(builder)
+
+
+async def _recover(scenario: Scenario, lost: Wallet, member: str) -> None:
+    """Has `member` replace the keys of the card `lost` with keys that the insider holds."""
+    staff = scenario.hospitals.staff[member]
+    fresh = new_wallet("patient", None, scenario.hospitals.random)
+    keys = card(scenario.become(replace(fresh, principal=lost.principal)))
+    builder = scenario.harness.builder(staff["clinician"])
+    change, proposer = builder.new_case(keys.id), staff["clinician"].principal
+    builder.add(RecoveryOpen(change, proposer, keys.signing_key, keys.encryption_key))
+    builder.approve_by(keys.id, fresh.signing_key)
+    builder.approve_change(change, staff["auditor"])
+    await scenario.harness.finish(builder)
+    await scenario.wait(WEEK_S)
+    entry = PRINCIPAL.get(scenario.state, keys.id)
+    assert entry is not None
+    assert entry.encryption_key == keys.encryption_key
+
+
+EVENTS: Final[Mapping[str, Callable[[Scenario], Awaitable[None]]]] = {
+    "permit": partial(Scenario.toggle, effect="permit"),
+    "deny": partial(Scenario.toggle, effect="deny"),
+    "week": partial(Scenario.wait, seconds=WEEK_S),
+    "proxy_dismissed": partial(former_proxy, ending="dismissed"),
+    "proxy_narrowed": partial(former_proxy, ending="narrowed"),
+    "proxy_expired": partial(former_proxy, ending="expired"),
+    "wrong_join_undone": partial(wrong_join, ending="undone"),
+    "joined_card_recovered": partial(wrong_join, ending="recovered"),
+    "join": partial(liz_joins, two_cards=False),
+    "two_cards": partial(liz_joins, two_cards=True),
+    "undo": undo_joins,
+    "second_card_taken": second_card_taken,
+}
