@@ -227,8 +227,9 @@ class Scenario:
     async def end_authority(self) -> None:
         """Records that the insider no longer acts for anyone, and adds a record to each category
         whose key they may have."""
-        entrusted, self.rights.acts_for = self._entrusted(), None
-        for each in dict.fromkeys((it.author, it.patient, it.category) for it in entrusted):
+        self.rights.acts_for = None
+        disclosed = [each for each in self.secrets if each in self._disclosed]
+        for each in dict.fromkeys((it.author, it.patient, it.category) for it in disclosed):
             await self.write(*each)
 
     # The insider.
@@ -244,6 +245,8 @@ class Scenario:
         """Acts for the card `patient`: permits the insider's staff account, requests the erasure of
         each record, and collects keys."""
         self.rights.acts_for, mine = patient, self.forger.as_patient
+        for each in self._entrusted()[:1]:  # Only a new record leads to a key that is still in use.
+            await self.write(each.author, each.patient, each.category)
         self._disclosed.update(self._entrusted())
         grantee = self.me.principal if self.role.kind == "clinician" else self.me.author
         builders = []
@@ -296,7 +299,7 @@ class Scenario:
         if self.role.member == A and "TREAT" in self._service_purposes:
             return  # A hospital's own services set these names.
         for probe in await self.inflows.diversions(self.forger.as_patient.principal):
-            await self.ask(probe, "TREAT")
+            assert (await self.ask(probe, "TREAT")).status != 401
         self.secrets += await self.inflows.deliver()
         if self.role.is_research:
             sender = dataclasses.replace(LAB, principal=self.me.principal.hex())
@@ -394,6 +397,7 @@ class Scenario:
                 forger.remember(action)
         await self.settle()
         self._check_unchanged(before)
+        self.site.tokens.clear()  # The insider may have replaced their own key.
         return codes
 
     async def ask(self, probe: Probe, purpose: str) -> Reply:
