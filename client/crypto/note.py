@@ -27,7 +27,8 @@ from client.crypto.content import padded_size
 from client.crypto.sealing import PrivateKey, Random, open_sealed
 from client.errors import NotARecipient, Tampered
 
-NOTE_BYTES_MAX: Final = 16_384
+NOTE_BYTES_MAX: Final = 16_000
+"""The longest note. With its length prefix, it is padded to 16 KiB and so always fits inline."""
 RECIPIENTS_MAX: Final = 32
 
 _KEY_BYTES: Final = 32

@@ -11,7 +11,7 @@ import { keyring } from "./wallet.js";
 /** @import {Recipient} from "./hpke.js" */
 /** @import {Session} from "./session.js" */
 
-const NOTE_BYTES_MAX = 16384;
+const NOTE_BYTES_MAX = 16000;
 const LENGTH_BYTES = 4;
 
 /** Returns a note's padded size, as in `client/crypto/content.py`. @param {number} size */
