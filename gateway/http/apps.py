@@ -16,7 +16,7 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId
 from gateway.fhir.supported import SUPPORTED
-from gateway.http.app_keys import CONNECTIONS
+from gateway.http.app_keys import CHAIN, CONNECTIONS
 from gateway.http.fhir.context import BASE
 from gateway.signin.apps.registry import App
 from ledger import queries
@@ -182,7 +182,7 @@ async def approve_app(call: Call) -> web.Response:
     """Approves an app's request, as the patient or proxy who has granted the app a consent."""
     request, caller = await _valid_request(call), call.authenticated
     consent = from_document(ApproveApp, await read_document(call.request), "body").consent
-    term = queries.term_of(call.backend.store.state, request.principal)
+    term = queries.term_of(call.request.app[CHAIN].state, request.principal)
     approval = Approval(consent, caller.principal, caller.credential, request.scopes, term)
     uri, challenge = request.fields["redirect_uri"], request.fields["code_challenge"]
     connections, code = call.request.app[CONNECTIONS], None

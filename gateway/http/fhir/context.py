@@ -194,7 +194,7 @@ def as_handler(
 def check_purpose(call: Call, requester: Requester) -> None:
     """Raises `FhirProblem` (403) if a service was not enrolled for the purpose of its request. The
     ledger would deny each record, but a search would then look empty."""
-    entry = queries.principal(call.backend.store.state, requester.principal)
+    entry = queries.principal(call.request.app[RESOURCES].chain.state, requester.principal)
     if entry is None or not entry.has_purpose(requester.purpose):
         denial = Decision(False, None, None, "reader.wrong_purpose", ())
         raise from_denial(denial, "http.purpose-of-use")
