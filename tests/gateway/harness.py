@@ -22,6 +22,7 @@ from chain.keys import SigningKey
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
+from client.crypto.content import PADDED_BYTES_MIN
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, new_wallet, recipient, save_wallet
 from gateway.gateway import DEFAULT_SETTINGS, Gateway, GatewaySettings
@@ -299,7 +300,10 @@ class Harness:
             card(self.anna), self.anna.signing_key, self.a.chain.recipient
         )
         records = [builder.put(content, key) for content in contents]
-        await self.a.chain.send(self.sign(builder))
+        if len(contents) * PADDED_BYTES_MIN < self.a.chain.parameters().inline_attachment_bytes_max:
+            assert (await self.finish(builder)).ok  # This also works on a node that is not ready.
+        else:
+            await self.a.chain.send(self.sign(builder))
         self.general = key
         if keep:
             self.a.vault.store_write_keys(key)

@@ -39,7 +39,7 @@ from tests.ledger.harness import (
     record_of,
 )
 
-FIRST_STATE = "1219516a12f09785191909387c2f3a21b9244fbaed9f02fae1e9f69d69f32914"
+FIRST_STATE = "c4870db43646321ffb724278bc612c65a83a2b603131c1fcc4a34733441a882e"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
@@ -60,7 +60,7 @@ def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
         ["ok", "ok", "erasure.on_hold", "ok", "ok", "ok", "ok", "ok", "storage.declared", "ok"],
         ["ok", "proposal.concerned", "ok", "ok"],
         ["ok", "ok", "ok", "validator.not_ready", "ok", "proposal.ended"],
-        ["ok", "ok", "ok"],
+        ["ok", "ok", "ok", "ok"],
         ["ok", "ok", "ok", "ok", "ok", "ok", "ok", "ok", "scope.erased"],
         ["ok", "ok"],
         ["ok", "ok", "record.not_separated", "ok", "ok", "ok", "ok", "ok"],

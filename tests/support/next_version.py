@@ -29,9 +29,7 @@ EDITS: Final = {
         "    encryption_key: EncryptionKey\n    purposes: Purposes = ()\n": (
             "    ward: Unsigned = 0\n"
         ),
-        "    identity: RecordId | None = None\n    other_roles: OtherRoles = ()\n": (
-            "    ward: Unsigned = 0\n"
-        ),
+        "    general: CategoryId | None = None\n": "    ward: Unsigned = 0\n",
     },
     "ledger.identity.principals": {
         "        request.principal.generation,\n": "        ward=action.ward,\n"

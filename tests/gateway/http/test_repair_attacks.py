@@ -200,8 +200,10 @@ async def test_no_fhir_write_merges_patients(harness: Harness) -> None:
     stored = (await harness.a.get(f"/Patient/{one}")).document
     link = [{"other": {"reference": f"Patient/{other}"}, "type": "replaced-by"}]
     numbers = [*stored["identifier"], *person("Ames", "8")["identifier"][1:]]
-    for who in ("clinician", "service"):
-        changed = stored | {"link": link, "identifier": numbers}
+    renumbered = await harness.a.put(f"/Patient/{stored['id']}", stored | {"identifier": numbers})
+    assert (renumbered.status, renumbered.reason) == (403, "patient.numbers_protected")
+    for who, allowed in (("clinician", stored["identifier"]), ("service", numbers)):
+        changed = stored | {"link": link, "identifier": allowed}
         assert (await harness.a.put(f"/Patient/{stored['id']}", changed, who=who)).status == 200
         operation = await harness.a.post("/Patient/$merge", {"resourceType": "Parameters"}, who=who)
         assert operation.status in {404, 405}

@@ -117,9 +117,9 @@ async def admitted(harness: Harness, path: Path) -> AsyncIterator[Hospital]:
         yield new
 
 
-async def patient_of_b(harness: Harness) -> tuple[Wallet, str]:
+async def patient_of_b(harness: Harness, number: str = "1") -> tuple[Wallet, str]:
     """Registers Liz at hospital B. Returns her wallet and the path of her observation."""
-    reply = await harness.b.post("", transaction(patient("Liz"), observation()))
+    reply = await harness.b.post("", transaction(patient("Liz", number), observation()))
     assert reply.status == 200, reply.body
     located = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
     assert harness.b.gateway.wallets is not None
@@ -324,8 +324,8 @@ async def test_shared_events_reach_a_new_member_but_not_a_former_one(
 async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_erasures(
     harness: Harness, tmp_path: Path
 ) -> None:
-    async def erased() -> bytes:
-        liz, _ = await patient_of_b(harness)
+    async def erased(number: str) -> bytes:
+        liz, _ = await patient_of_b(harness, number)
         erasure = harness.builder(liz).new_case(liz.principal)
         await harness.submit(liz, ErasureRequest(erasure, None, ()))
         await harness.submit(harness.b.staff["administrator"], ErasureApprove(erasure))
@@ -337,9 +337,9 @@ async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_e
         return {name: said is not None for name, said in listed}
 
     await harness.a.post("/Organization", {"resourceType": "Organization", "name": "X"})
-    earlier = await erased()
+    earlier = await erased("1")
     async with admitted(harness, tmp_path) as clinic:
-        later = await erased()
+        later = await erased("2")
         await settled(clinic)
         assert (attested(earlier), attested(later)) == ({A: True}, {A: True, NEW: True})
         assert clinic.gateway.failures.usage().used == 0
