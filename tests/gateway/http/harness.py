@@ -360,6 +360,14 @@ def observation(subject: str = "urn:uuid:00000000-0000-4000-8000-000000000000", 
     }
 
 
+def puts(*resources: Any) -> dict[str, Any]:
+    entries = [
+        {"resource": it, "request": {"method": "PUT", "url": f"{it['resourceType']}/{it['id']}"}}
+        for it in resources
+    ]
+    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+
+
 def transaction(*resources: Any, kind: str = "transaction") -> dict[str, Any]:
     """Returns a bundle that creates `resources`, with fullUrls numbered from 0."""
     return {

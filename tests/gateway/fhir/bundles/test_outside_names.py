@@ -18,14 +18,12 @@ from ledger.access.task_queries import identity_changes_open
 from ledger.ids import restricted_category
 from ledger.schema.care import ERASURE, ErasureApprove
 from tests.cli.member_commands import settings
-from tests.gateway.fhir.bundles.test_import import Importer, importer
-from tests.gateway.fhir.http.test_client_ids import puts
+from tests.gateway.fhir.bundles.importer import Importer
 from tests.gateway.hl7v2.feeds import MRN, Ward, adt, merge, message, oru, pid
-from tests.gateway.http.harness import Harness, observation, patient, transaction
+from tests.gateway.http.harness import Harness, observation, patient, puts, transaction
 from tests.gateway.http.helpers import erase
 from tests.gateway.http.patients import agree, approve
 
-__all__ = ["importer"]
 pytestmark = pytest.mark.long
 LIZ = pid("Liz-1", "Liz^Anna")
 HIV, PENICILLIN = "DG1|1||B20^HIV^I10", "AL1|1||PEN^Penicillin^L"

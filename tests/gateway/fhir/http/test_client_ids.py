@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from gateway.fhir.names import CATEGORY
-from tests.gateway.http.harness import Harness, observation, patient, transaction
+from tests.gateway.http.harness import Harness, observation, patient, puts, transaction
 from tests.gateway.http.helpers import erase
 from tests.support.waiting import async_until
 
@@ -69,14 +69,6 @@ async def test_conditional_update_with_a_client_id_is_repeatable(harness: Harnes
     assert (await harness.a.get("/Location/w-3")).status == 200
     other = await harness.a.put("/Location?identifier=3", ward | {"id": "w-4"})
     assert other.reason == "bundle.wrong_id"
-
-
-def puts(*resources: Any) -> dict[str, Any]:
-    entries = [
-        {"resource": it, "request": {"method": "PUT", "url": f"{it['resourceType']}/{it['id']}"}}
-        for it in resources
-    ]
-    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
 
 
 async def records(harness: Harness, *resources: Any) -> list[bytes]:

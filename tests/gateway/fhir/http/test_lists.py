@@ -27,7 +27,7 @@ async def test_history_pages_list_every_version(harness: Harness) -> None:
     liz = (await harness.a.post("/Patient", patient("Liz"))).document
     path = f"/Patient/{liz['id']}"
     second = (await harness.a.put(path, {**liz, "active": True})).document["meta"]["lastUpdated"]
-    await harness.a.delete(path)
+    assert (await harness.a.delete(path, who="service")).status == 204
     for url in (f"{path}/_history", "/Patient/_history", "/_history"):
         for query, methods in (
             ("_count=1", ["DELETE", "PUT", "POST"]),
