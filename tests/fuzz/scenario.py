@@ -315,7 +315,7 @@ class Scenario:
         self._promising |= {kind for kind, code in codes if code not in NEVER}
         for _ in range(BLOCKS):
             # An action that rarely succeeds gets more attempts than one that might undo it.
-            kinds = [each for each in RULES if each in self._promising]
+            kinds = [each for each in RULES if each in self._promising] or [*RULES]
             weights = [1 / (1 + self.forger.successes[each]) ** 2 for each in kinds]
             await self.act(rng, rng.choices(kinds, weights, k=BLOCK_ACTIONS))
         # Chance alone would rarely repeat a step on the one change that has set a patient's keys.
