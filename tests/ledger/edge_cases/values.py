@@ -39,6 +39,8 @@ TEXTS: Final = (
     "\U0001f9ea",
 )
 ORDER_8: Final = 325606250916557431795983626356110631294008115727848805560023387167927233504
+HALF_KEY: Final = ED25519 + bytes.fromhex("e15fa59a903aa7fd8b81d287da948b45") + bytes(16)
+"""An invalid point. Half of a scenario's own key would be a valid point in some runs."""
 KEYS: Final = (
     EncryptionKey(0, bytes(32)),
     EncryptionKey(1, b"e" * 32),
@@ -134,7 +136,9 @@ def _edge_bytes(kind: inspect.BytesType, value: bytes | None) -> list[Any]:
     if shortest in {PUBLIC_KEY_BYTES, SIGNATURE_BYTES}:
         numbers = (0, 1, ORDER_8, 2**256 - 1)
         found += [ED25519 + each.to_bytes(shortest - 1, "little") for each in numbers]
-    if shortest > 16:
+    if shortest == PUBLIC_KEY_BYTES:
+        found.append(HALF_KEY)
+    elif shortest > 16:
         # Ids begin with their owner's id.
         found.append((value or bytes(shortest))[:-16] + bytes(16))
     return found
