@@ -74,7 +74,7 @@ async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wal
     wallets = [new_wallet("service", member, os.urandom) for _ in range(count)]
     builder = TransactionBuilder(Network(genesis.chain_id, genesis.hash), administrator, os.urandom)
     for each in wallets:
-        builder.enroll(card(each))
+        builder.enroll(card(each), ["TREAT"])
     async with operating(testnet, member) as transport:
         await Client(transport).commit(builder)
     return wallets
