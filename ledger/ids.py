@@ -106,23 +106,9 @@ def derived_categories(patient: bytes) -> dict[str, bytes]:
     }
 
 
-def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
-    """Translates a `category` of `patient` to the matching category of the patient id `other`. This
-    is needed because the ids of built-in categories are derived from the patient's id."""
-    if patient == other:
-        return category
-    pairs = ((each(patient), each(other)) for each in (emergency_summary, restricted_category))
-    return dict(pairs).get(category, category)
-
-
 def are_built_in(categories: tuple[bytes, ...], patient: bytes) -> bool:
-    """Returns True if all `categories` of `patient` have a counterpart under every other id."""
+    """Returns True if all `categories` of `patient` have ids that derive from the patient's."""
     return set(categories) <= set(derived_categories(patient).values())
-
-
-def counterparts(categories: tuple[bytes, ...], patient: bytes, other: bytes) -> tuple[bytes, ...]:
-    """Translates each of the `categories` of `patient` with `counterpart`."""
-    return tuple(counterpart(each, patient, other) for each in categories)
 
 
 def new_case_id(patient: bytes, random: bytes, sender: bytes) -> bytes:

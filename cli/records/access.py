@@ -35,7 +35,7 @@ from client.consents import add_grant
 from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
 from ledger.identity.proxies import is_active
-from ledger.ids import counterparts, organization_owner, owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import AccessDecide, AccessDispute, AccessResolve, DisputeEntry
 from ledger.schema.fields import Effect, Outcome, Purpose
 from node.operator.errors import InvalidArgument
@@ -143,11 +143,18 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     builder, granted = session.api.builder(), None
     if effect == "permit":
         patient = await _consenting_id(session, owner_of(request))
+        links = (await session.api.get(endpoints.IDENTITY, patient)).linked
+        own = {
+            it.linked: it.own
+            for link in links
+            if link.id == owner_of(request)
+            for it in link.categories
+        }
         provision = Provision(
             "permit",
             purposes or entry.purposes,
             await session.categories(patient, categories)
-            or counterparts(entry.categories, owner_of(request), patient),
+            or tuple(own.get(each, each) for each in entry.categories),
             valid_until_ms=until_ms or entry.valid_until_ms,
         )
         grantee = clinician or organization_owner(entry.organization)

@@ -190,7 +190,7 @@ LinkStatus = Literal["governed", "waiting", "lapsed", "other_card"]
 
 
 class Counterpart(Record, frozen=True):
-    """A built-in category under the patient's `own` ID and under a `linked` one."""
+    """A built-in or general category under the patient's `own` ID and under a `linked` one."""
 
     own: CategoryId
     linked: CategoryId

@@ -39,12 +39,12 @@ from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
 from ledger.identity.changes import check_join
-from ledger.identity.links import person_of
+from ledger.identity.links import counterpart, person_of
 from ledger.identity.persons import (
     are_separated,
 )
 from ledger.identity.proxies import check_registered
-from ledger.ids import SUFFIX_BYTES, counterpart, new_record_id, owner_of
+from ledger.ids import SUFFIX_BYTES, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
@@ -530,7 +530,7 @@ class PatientRepairs:
         general = self._vault.current_key(patient, self._persons.categories)
         if general is not None and general.name.category == category:
             return Destination(other)
-        return Destination(other, counterpart(category, patient, other))
+        return Destination(other, counterpart(decoded(self._chain.state), category, patient, other))
 
 
 def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:

@@ -26,8 +26,8 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.access.task_queries import identity_changes
-from ledger.identity.links import person_of
-from ledger.ids import counterparts, organization_owner, owner_of, restricted_category
+from ledger.identity.links import counterparts, person_of
+from ledger.ids import organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -165,7 +165,7 @@ class Permissions:
             category
             for each in person_of(self._state, patient).covering(patient)
             for entry in self._consents(each)
-            for category in counterparts(entry.categories, each, patient)
+            for category in counterparts(self._state, entry.categories, each, patient)
         }
         decisions = (
             self._decide(Target(patient, category, _ANY, None, None))
@@ -453,7 +453,7 @@ class Permissions:
             entry is not None
             and entry.is_active(self._at_ms)
             and self.may_ask_about(target.patient, target.author)
-            and reaches_category(entry, card, target.patient, target.category)
+            and reaches_category(self._state, entry, card, target.patient, target.category)
         )
 
     def _denial(self, target: Target) -> Decision | None:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover, latest_emergencies
-from ledger.identity.links import person_of
+from ledger.identity.links import counterparts, person_of
 from ledger.ids import derived_categories, organization_owner
 from ledger.records.scopes import category_scope, scope_of
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -86,6 +86,8 @@ class PermittedPeriods:
         for _, emergency in latest_emergencies(state, patient, member):
             changes += (emergency.opened_ms, emergency.ends_ms)
             named.update(emergency.categories)
+        for linked in person.covering(patient):
+            named.update(counterparts(state, tuple(named), linked, patient))
         self.until_ms = min([END_MS, *(each for each in changes if each > at_ms)])
         ends = {
             min(end, END_MS)

@@ -25,9 +25,9 @@ from ledger.access.decision import (
     target_of,
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, treats_patients
-from ledger.identity.links import person_of
+from ledger.identity.links import counterpart, person_of
 from ledger.identity.proxies import check_end, check_registered, require_governor
-from ledger.ids import access_id, counterpart, grantee_of, logged_ms, organization_owner, owner_of
+from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request, check_purpose
@@ -113,7 +113,10 @@ def check_may_ask(
     patient, treats = owner_of(action.request), treats_patients(state, member)
     grantees = (requester, organization_owner(member))
     for each, grantee in product(person_of(state, patient).covering(patient), grantees):
-        asked = {*action.categories, *(counterpart(it, patient, each) for it in action.categories)}
+        asked = {
+            *action.categories,
+            *(counterpart(state, it, patient, each) for it in action.categories),
+        }
         for denial in denials(state, each, grantee, at_ms):
             is_covered = (
                 denial.data_period is None

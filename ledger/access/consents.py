@@ -11,7 +11,7 @@ from chain.errors import Rejected
 from ledger.access.decision import covers_category, is_app, specificity
 from ledger.access.revocation import end_consent
 from ledger.identity.key_changes import is_granted, write_key_grant
-from ledger.identity.links import person_of
+from ledger.identity.links import counterparts, person_of
 from ledger.identity.persons import has_keys
 from ledger.identity.proxies import (
     bind_permission,
@@ -21,7 +21,7 @@ from ledger.identity.proxies import (
     require_governor,
     require_patient,
 )
-from ledger.ids import OWNER_BYTES, counterparts, grantee_of, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs, is_key_erased
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -99,7 +99,7 @@ def _superseded(
         for patient in person_of(state, owner).merged(owner)
         if owner in revokers(state, patient, now_ms)
         for each, entry in _listed(state, patient, grantee_of(consent)).items()
-        if _covers(_translated(denial, owner, patient), entry, now_ms)
+        if _covers(_translated(state, denial, owner, patient), entry, now_ms)
     ]
 
 
@@ -117,8 +117,10 @@ def revokers(state: EntryReader, patient: bytes, at_ms: int) -> tuple[bytes, ...
     return tuple(it for it in person.governors(patient, at_ms) if it in merged or not has_card)
 
 
-def _translated(entry: ConsentEntry, patient: bytes, other: bytes) -> ConsentEntry:
-    return replace(entry, categories=counterparts(entry.categories, patient, other))
+def _translated(
+    state: EntryReader, entry: ConsentEntry, patient: bytes, other: bytes
+) -> ConsentEntry:
+    return replace(entry, categories=counterparts(state, entry.categories, patient, other))
 
 
 def _check_not_denied(
@@ -130,7 +132,7 @@ def _check_not_denied(
     grantees = (grantee,) if is_app(state, grantee) else dict.fromkeys((grantee, organization))
     owner = owner_of(action.consent)
     for patient, denied in product(person_of(state, owner).covering(owner), grantees):
-        permission = _translated(entry, owner, patient)
+        permission = _translated(state, entry, owner, patient)
         for each in _listed(state, patient, denied).values():
             if each.is_own_denial and (
                 _covers(each, permission, now_ms)
@@ -250,7 +252,9 @@ def overriding(
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
                 yields = denial.is_own_denial and entry.mandate is not None
                 wins = entry.effect == "permit" and is_narrower and not yields
-                if wins and _overlap(patient, _translated(denial, owner, patient), entry, at_ms):
+                if wins and _overlap(
+                    patient, _translated(state, denial, owner, patient), entry, at_ms
+                ):
                     yield each
 
 

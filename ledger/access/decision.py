@@ -18,11 +18,10 @@ from typing import Final, Literal
 from chain.codec import Record, Value
 from chain.types import PrincipalKind
 from ledger.authority import is_organization_suspended, treats_patients
-from ledger.identity.links import Person, person_of
+from ledger.identity.links import Person, counterpart, counterparts, person_of
 from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import (
     are_built_in,
-    counterpart,
     grantee_of,
     organization_owner,
     owner_of,
@@ -341,7 +340,7 @@ def applicable_consents(
             applies = entry.effect == "deny" or (
                 keys_cover(state, target) if patient == target.patient else patient in governors
             )
-            if applies and entry.is_active(at_ms) and _fits(entry, patient, target, purpose):
+            if applies and entry.is_active(at_ms) and _fits(state, entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)
                 yields = entry.effect == "permit" and entry.mandate is not None
                 (by_proxies if yields else found).append(Considered(consent, entry.effect, rank))
@@ -376,24 +375,28 @@ def covers_category(
     return effect == "deny" or category != restricted_category(patient)
 
 
-def reaches_category(entry: ConsentEntry, giver: bytes, patient: bytes, category: bytes) -> bool:
+def reaches_category(
+    state: EntryReader, entry: ConsentEntry, giver: bytes, patient: bytes, category: bytes
+) -> bool:
     """Returns True if a consent of the id `giver` covers `category` of `patient`, which is the same
-    id or a linked one. Only built-in categories can be translated, so a denial of any other
-    category covers all such categories of a linked id."""
+    id or a linked one. Hospitals divide records differently, so a denial of a category that is not
+    built in covers all such categories of a linked id."""
     if giver != patient and category not in entry.categories:
         is_unmatched = not are_built_in((category,), patient)
         if entry.effect == "deny" and is_unmatched and not are_built_in(entry.categories, giver):
             return True
-        category = counterpart(category, patient, giver)
+        category = counterpart(state, category, patient, giver)
     return covers_category(entry.effect, entry.categories, giver, category)
 
 
-def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose) -> bool:
+def _fits(
+    state: EntryReader, entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose
+) -> bool:
     """Returns True if the consent `entry` covers reading `target` for `purpose`.
 
     `patient` gave the consent. It is the id that `target` belongs to, or an id linked to it.
     """
-    if not reaches_category(entry, patient, target.patient, target.category):
+    if not reaches_category(state, entry, patient, target.patient, target.category):
         return False
     if purpose not in entry.covered_purposes:
         return False
@@ -494,7 +497,7 @@ def open_emergency(
     if purpose != EMERGENCY_PURPOSE or is_app(state, actor.principal):
         return None
     for case, entry in latest_emergencies(state, target.patient, actor.organization):
-        if emergency_covers(case, entry, target, at_ms):
+        if emergency_covers(state, case, entry, target, at_ms):
             return case
     return None
 
@@ -511,8 +514,10 @@ def latest_emergencies(
             yield latest.case, entry
 
 
-def emergency_covers(case: bytes, entry: EmergencyEntry, target: Target, at_ms: int) -> bool:
+def emergency_covers(
+    state: EntryReader, case: bytes, entry: EmergencyEntry, target: Target, at_ms: int
+) -> bool:
     """Returns True if the emergency `entry`, whose id is `case`, is open at `at_ms` and includes
     the category of `target`. It may have been opened under a linked id of the patient."""
-    category = counterpart(target.category, target.patient, owner_of(case))
-    return entry.opened_ms <= at_ms < entry.ends_ms and category in entry.categories
+    categories = counterparts(state, entry.categories, owner_of(case), target.patient)
+    return entry.opened_ms <= at_ms < entry.ends_ms and target.category in categories

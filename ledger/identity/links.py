@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chain.codec import Value
 from chain.errors import Rejected
-from ledger.ids import organization_owner
+from ledger.ids import derived_categories, organization_owner
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry
 from ledger.schema.person import LINKS_MAX, PATIENT_LINKS, LinkKind, PatientLink, PatientLinksEntry
@@ -201,3 +201,29 @@ def _replace_link(request: Request, patient: bytes, other: bytes, *added: Patien
         raise Rejected("patient.too_many_links", "change")
     entry = replace(entry, links=tuple(sorted(links, key=lambda each: each.other)))
     PATIENT_LINKS.put(request.state, patient, entry=None if entry == _UNLINKED else entry)
+
+
+def category_pairs(state: EntryReader, patient: bytes, other: bytes) -> dict[bytes, bytes]:
+    """Maps the built-in and general categories of `patient` to those of the id `other`."""
+    pairs = dict(zip(*(derived_categories(it).values() for it in (patient, other)), strict=True))
+    entries = (PRINCIPAL.get(state, it) for it in (patient, other))
+    own, theirs = (it.general if it else None for it in entries)
+    # A hospital chooses the general category's id, and must not pass off a built-in one as it.
+    if own and theirs and {own, theirs}.isdisjoint((*pairs, *pairs.values())):
+        pairs[own] = theirs
+    return pairs
+
+
+def counterparts(
+    state: EntryReader, categories: tuple[bytes, ...], patient: bytes, other: bytes
+) -> tuple[bytes, ...]:
+    """Translates `categories` of `patient` to the id `other`. Those without a match are kept."""
+    if patient == other or not categories:
+        return categories
+    pairs = category_pairs(state, patient, other)
+    return tuple(pairs.get(each, each) for each in categories)
+
+
+def counterpart(state: EntryReader, category: bytes, patient: bytes, other: bytes) -> bytes:
+    """Like `counterparts`, for one category."""
+    return counterparts(state, (category,), patient, other)[0]

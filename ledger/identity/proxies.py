@@ -12,9 +12,8 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.access.revocation import end_consent
-from ledger.identity.links import person_of
+from ledger.identity.links import counterparts, person_of
 from ledger.identity.principals import check_new
-from ledger.ids import counterparts
 from ledger.records.scopes import end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -226,7 +225,7 @@ def require_governor(
         return require_patient(request, request.sender, permission, categories, field)
     errors = []
     for each in [it for it in governors if APPOINTMENT.get(state, it, request.sender)] or [patient]:
-        translated = categories and counterparts(categories, patient, each)
+        translated = categories and counterparts(state, categories, patient, each)
         try:
             return require_patient(request, each, permission, translated, field)
         except Rejected as error:
@@ -242,7 +241,10 @@ def appointments_over(
     for each in person_of(state, patient).governors(patient, at_ms, author):
         entry = APPOINTMENT.get(state, each, proxy)
         if entry is not None and is_active(entry, at_ms):
-            yield each, replace(entry, categories=counterparts(entry.categories, each, patient))
+            yield (
+                each,
+                replace(entry, categories=counterparts(state, entry.categories, each, patient)),
+            )
 
 
 def is_active(entry: AppointmentEntry, at_ms: int) -> bool:

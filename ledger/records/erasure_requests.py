@@ -15,11 +15,11 @@ from ledger.access.cases import list_case
 from ledger.access.decision import keys_cover, target_of
 from ledger.authority import is_data_controller
 from ledger.identity.changes import is_void
-from ledger.identity.links import Authority, person_of
+from ledger.identity.links import Authority, counterpart, person_of
 from ledger.identity.patients import PROPOSER_KINDS
 from ledger.identity.persons import has_keys, is_undo_proposed
 from ledger.identity.proxies import check_registered, covers, has_ended, require_patient
-from ledger.ids import RANDOM_BYTES, counterpart, derived_categories, organization_owner, owner_of
+from ledger.ids import RANDOM_BYTES, derived_categories, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records import legal_holds
 from ledger.records.erasure_scope import START
@@ -111,7 +111,10 @@ def _check_patient(request: Request, action: ErasureRequest) -> Mandate | None:
     """Requires the sender to be the patient, or a proxy for everything that `action` names."""
     state, patient = request.state, owner_of(action.erasure)
     affected = [
-        tuple(counterpart(it, owner_of(record), patient) for it in _categories_of(state, record))
+        tuple(
+            counterpart(state, it, owner_of(record), patient)
+            for it in _categories_of(state, record)
+        )
         for record in action.records
     ]
     mandate = None
@@ -133,9 +136,7 @@ def _parts(
     categories: dict[bytes, bytes | None] = dict.fromkeys(patients)
     if (named := whole.category) is not None:
         source = next((it for it in patients if named in derived_categories(it).values()), owner)
-        translated = (
-            (each, legal_holds.matching_category(state, named, source, each)) for each in patients
-        )
+        translated = ((each, counterpart(state, named, source, each)) for each in patients)
         used = [each for each in translated if legal_holds.written_under(state, *each) != []]
         categories = dict(used or [(owner, named)])
     for patient, category in categories.items():
@@ -256,7 +257,7 @@ def is_within_mandate(state: EntryReader, mandate: Mandate | None, record: bytes
 
 def _may_erase(state: EntryReader, mandate: Mandate, patient: bytes, category: bytes) -> bool:
     appointment = APPOINTMENT.get(state, mandate.patient, mandate.proxy)
-    translated = counterpart(category, patient, mandate.patient)
+    translated = counterpart(state, category, patient, mandate.patient)
     return appointment is not None and covers(appointment, "erasure", (translated,))
 
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_data_controller
-from ledger.identity.links import person_of
+from ledger.identity.links import counterpart, person_of
 from ledger.identity.proxies import check_registered
-from ledger.ids import OWNER_BYTES, are_built_in, counterpart, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
@@ -106,18 +106,8 @@ def _holds_entry(state: EntryReader, patient: bytes) -> HoldsEntry:
     return ACTIVE_HOLDS.get(state, patient) or _NO_HOLDS
 
 
-def matching_category(state: EntryReader, category: bytes, patient: bytes, other: bytes) -> bytes:
-    """Like `counterpart`, but also translates the general category of `patient`."""
-    is_random = patient != other and not are_built_in((category,), patient)
-    if is_random and category == check_registered(state, patient, "category").general:
-        return check_registered(state, other, "category").general or category
-    return counterpart(category, patient, other)
-
-
 def _translated(state: EntryReader, hold: HeldScope, patient: bytes) -> HeldScope:
-    category = hold.category and matching_category(
-        state, hold.category, owner_of(hold.hold), patient
-    )
+    category = hold.category and counterpart(state, hold.category, owner_of(hold.hold), patient)
     return replace(hold, category=category)
 
 

@@ -12,9 +12,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.identity.links import person_of
+from ledger.identity.links import counterparts, person_of
 from ledger.identity.rekeying import rekeyings
-from ledger.ids import are_built_in, counterparts, organization_owner, owner_of
+from ledger.ids import are_built_in, organization_owner, owner_of
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
@@ -131,7 +131,11 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
     a decision of `patient` can reach."""
     for each in person_of(request.state, patient).covered(patient):
         is_exact = each == patient or are_built_in(categories, patient)
-        end_epochs_of_id(request, each, counterparts(categories, patient, each) if is_exact else ())
+        end_epochs_of_id(
+            request,
+            each,
+            counterparts(request.state, categories, patient, each) if is_exact else (),
+        )
 
 
 def end_epochs_of_id(request: Request, patient: bytes, categories: Categories) -> None:

@@ -24,9 +24,9 @@ from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
-from ledger.identity.links import person_of
+from ledger.identity.links import category_pairs, person_of
 from ledger.identity.proxies import check_registered
-from ledger.ids import counterpart, derived_categories, organization_owner, owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.records import careplans
 from ledger.records.erasure_requests import home_of, obstacle_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, GOAL_REPORT, HOLD, CarePlanEntry
@@ -235,10 +235,7 @@ def linked_ids(state: EntryReader, owner: bytes, at_ms: int) -> Iterator[LinkedI
             status,
             right.others_ms if right and right.from_ms <= at_ms < right.others_ms else None,
             owner in revokers(state, each, at_ms),
-            tuple(
-                Counterpart(it, counterpart(it, owner, each))
-                for it in derived_categories(owner).values()
-            ),
+            tuple(Counterpart(*pair) for pair in category_pairs(state, owner, each).items()),
         )
 
 

@@ -370,3 +370,15 @@ async def test_proxy_and_erasure_reach_what_was_written_under_both_pseudonyms(
         assert not site.gateway.record_index.known(records)
         assert not any(site.gateway.persons.patients_of(each) for each in owners)
     assert not (await harness.b.get("/Observation", who="service")).resources
+
+
+async def test_a_permission_for_the_general_category_covers_a_later_join(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    entry = queries.principal(harness.a.gateway.chain.state, card)
+    assert entry is not None
+    await permit_a(harness, wallet, categories=(entry.general,))
+    guest = await admitted(harness)
+    await written(harness.b, result("general"))
+    await written(harness.b, result("secret", meta={"security": [RESTRICTED]}))
+    await join(harness, guest, wallet)
+    assert await results(harness.a, card) == ["general"]

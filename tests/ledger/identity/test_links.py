@@ -450,3 +450,19 @@ def test_the_api_shows_a_patient_exactly_the_governed_ids(name: str, *, is_undon
             found = {it.id: it.status for it in linked_ids(decoded(world.state), person(x), at_ms)}
             assert (found.get(person(y)) == "governed") == governs
             assert person(y) in found or is_undone or "covers" not in reach
+
+
+@pytest.mark.parametrize("reader", ["nurse-a", "guardian-a"])
+@pytest.mark.parametrize("is_restricted", [False, True])
+def test_the_general_category_covers_a_later_join(reader: str, *, is_restricted: bool) -> None:
+    """The other hospital cannot expose restricted records by calling them general."""
+    world = World()
+    theirs = restricted_category(person("b1")) if is_restricted else person("their general")
+    assert world.register("A1", "gateway-a").ok
+    world.does("gateway-b", replace(registration("b1"), category=theirs))
+    world.does("A1", grant(consent_of("A1", "nurse-a"), categories=[GENERAL]))
+    world.does("A1", acts.appointment("guardian-a", categories=[GENERAL]), cosigner="guardian-a")
+    world.step("join", "b1", "A1")
+    for category, expected in ((theirs, not is_restricted), (acts.IMAGING, False)):
+        target = acts.everything("b1", category, acts.HOSPITAL_B)
+        assert acts.decision(world, reader, target).permit == expected

@@ -289,7 +289,7 @@ def test_staff_never_erase_around_a_person_with_keys(
     [
         ("anna", GENERAL, False, {"anna", "merged", "joined"}),
         ("anna", GENERAL, True, {"joined"}),
-        ("carol", GENERAL, False, {"anna"}),
+        ("carol", GENERAL, False, {"anna", "merged", "joined"}),
         ("anna", IMAGING, False, {"merged", "joined"}),
     ],
 )

@@ -106,7 +106,9 @@ export class RecordReader {
     const paths = categories.length
       ? categories.map((id) => `${path}&category=${linked.get(id) ?? id}`)
       : [path];
-    return (await Promise.all(paths.map((each) => this.session.list(each, this.options)))).flat();
+    return (
+      await Promise.all([...new Set(paths)].map((each) => this.session.list(each, this.options)))
+    ).flat();
   }
 
   /** Returns the decrypted header of a listed record. @param {Listed} listed */

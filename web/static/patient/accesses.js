@@ -190,9 +190,9 @@ function Line({ reads, data, view }) {
 function titlesOf(patient, reads, { labels, parts }) {
   const whole = reads
     .filter(({ access }) => !access.records.length)
-    .map(({ access }) =>
+    .map(({ id, access }) =>
       t("patient.accesses.whole", {
-        part: partsInWords([patient.ownCategory(access.contents[0].category)], parts),
+        part: partsInWords([patient.ownCategory(access.contents[0].category, id)], parts),
       }),
     );
   const records = [...new Set(reads.flatMap(({ access }) => access.records))];

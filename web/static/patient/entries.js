@@ -93,7 +93,7 @@ export async function summaryOf(patient) {
   const summary = await emergencySummary(patient.id);
   return entriesOf(
     patient,
-    ({ record }) => patient.ownCategory(record.content.category) === summary,
+    ({ id, record }) => patient.ownCategory(record.content.category, id) === summary,
   );
 }
 

@@ -32,7 +32,10 @@ export async function gather(patient, load) {
     for (const item of items) {
       item.owner = link.id;
       const terms = item.consent ?? item.appointment ?? item.request;
-      if (terms) terms.categories = terms.categories.map(patient.ownCategory);
+      if (terms)
+        terms.categories = terms.categories.map((/** @type {string} */ it) =>
+          patient.ownCategory(it, link.id),
+        );
     }
     return items;
   });

@@ -54,7 +54,8 @@ export function Opened({ patient, listed, kinds, show }) {
     (async () => {
       const urgent = await emergencySummary(patient.id);
       /** @param {Listed} each */
-      const rank = ({ record }) => Number(patient.ownCategory(record.content.category) !== urgent);
+      const rank = ({ id, record }) =>
+        Number(patient.ownCategory(record.content.category, id) !== urgent);
       /** @type {Item[]} */
       const items = [];
       let shownMs = state.items.length ? Infinity : -Infinity; // A reload keeps the old items.

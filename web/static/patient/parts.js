@@ -15,7 +15,9 @@ export async function partsOf(patient, entries) {
   const summary = await emergencySummary(patient.id);
   /** @type {Map<string, string>} */
   const parts = new Map();
-  const groups = Map.groupBy(entries, ({ record }) => patient.ownCategory(record.content.category));
+  const groups = Map.groupBy(entries, ({ id, record }) =>
+    patient.ownCategory(record.content.category, id),
+  );
   for (const [category, inside] of groups) {
     const kinds = inside.map(({ label }) => label.kind);
     const name = kinds.includes("Patient")

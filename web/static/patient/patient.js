@@ -53,10 +53,12 @@ export class Patient {
     return this.links?.find((link) => id.startsWith(link.id));
   }
 
-  /** Translates a linked ID's built-in category to this ID. @param {string} category */
-  ownCategory = (category) =>
-    this.links?.flatMap((it) => it.categories).find((it) => it.linked === category)?.own ??
-    category;
+  /**
+   * Translates a category of the ID that `id` starts with to this ID.
+   * @param {string} category @param {string} id
+   */
+  ownCategory = (category, id) =>
+    this.linkOf(id)?.categories.find((it) => it.linked === category)?.own ?? category;
 
   /** @param {{id: string}} consent */
   mayRevoke = ({ id }) => this.linkOf(id)?.may_revoke ?? true;
