@@ -69,6 +69,7 @@ async def request(
 
     The request also covers the patient's merged and joined IDs. For a person without keys, a
     clinician or administrator of their hospital requests it, and a privacy officer approves.
+    The patient's name and numbers stay unless all records are erased.
 
     An administrator or privacy officer can also name the organization's own records, such as a
     Location. Someone else must then approve the request.
@@ -235,7 +236,7 @@ def _remainder(document: dict[str, Any]) -> str:
 
 def _part_status(part: dict[str, Any]) -> str:
     if part["status"] == "divided":
-        return "keeps the Patient resource and what was written after the request"
+        return "keeps the name, the patient numbers and anything written after the request"
     rejected = f" ({part['rejected']})" if part["rejected"] else ""
     return _OBSTACLES.get(part["obstacle"], f"{part['status']}{rejected}")
 

@@ -14,7 +14,6 @@ from chain.errors import Rejected
 from ledger.access.decision import target_of
 from ledger.authority import PRIVACY_OFFICER_KINDS, is_data_controller, organization_of
 from ledger.identity.links import person_of
-from ledger.identity.proxies import check_registered
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import (
     NOT_BEGUN,
@@ -46,9 +45,10 @@ from ledger.schema.care import (
     TombstoneEntry,
     Walk,
 )
-from ledger.schema.identity import OWNER
+from ledger.schema.identity import OWNER, PRINCIPAL
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.schema.table import time_bytes
+from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
 """An `erasure.approve` stops at the entry with which it has erased this many attachments."""
@@ -65,8 +65,9 @@ def approve(request: Request, action: ErasureApprove) -> None:
     if entry.status in NOT_BEGUN:
         _check_approval(request, part, entry)
     if entry.status == "requested":
-        is_held = is_partly_held(request.state, owner_of(part), entry)
-        entry = _start_dividing(request, entry) if is_held else _begin(request, part, entry)
+        state, owner = request.state, owner_of(part)
+        must_keep = is_partly_held(state, owner, entry) or _spares_identity(state, owner, entry)
+        entry = _start_dividing(request, entry) if must_keep else _begin(request, part, entry)
     match entry.status:
         case "dividing":
             entry = _divide(request, part, entry)
@@ -97,6 +98,22 @@ def _check_approval(request: Request, part: bytes, entry: ErasureEntry) -> None:
             pass
 
 
+def _identity_of(state: EntryReader, owner: bytes) -> bytes | None:
+    """Returns the record that says who the patient `owner` is, or None if there is none."""
+    registered = PRINCIPAL.get(state, owner)
+    return registered.identity if registered else None
+
+
+def _spares_identity(state: EntryReader, owner: bytes, entry: ErasureEntry) -> bool:
+    """Returns True if the records or the category of `entry` include the patient's identity. Only
+    the erasure of the whole id may erase it, or the next admission would miss what remains."""
+    identity = _identity_of(state, owner)
+    if identity is None or is_record_erased(state, identity):
+        return False
+    target = target_of(state, identity)
+    return identity in entry.records or (target is not None and target.category == entry.category)
+
+
 def _start_dividing(request: Request, entry: ErasureEntry) -> ErasureEntry:
     return replace(entry, status="dividing", walk=START, divided_ms=request.block.timestamp_ms)
 
@@ -106,7 +123,7 @@ def _divide(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEntry:
     `entry`. The keys and the patient's identity stay, because the other records need them."""
     state, patient = request.state, owner_of(part)
     holds, free, cost = holds_on(state, patient), [], 0
-    identity = None if entry.records else check_registered(state, patient, "erasure").identity
+    identity = _identity_of(state, patient)
     for found in walk_scope(state, part, entry, entry.walk):
         cost += 1
         record = _record_in_scope(request, entry, found)
@@ -177,6 +194,7 @@ def _with_files(request: Request, part: bytes, entry: ErasureEntry) -> ErasureEn
         file
         for file in fitting
         if owner_of(file) == patient
+        and file != _identity_of(state, patient)
         and not is_record_held(state, holds, file)
         and is_within_mandate(state, entry.mandate, file)
     ]

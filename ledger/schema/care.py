@@ -310,7 +310,7 @@ class ErasureEntry(Record, frozen=True):
 
     If some of its records must be kept, the others are moved to new parts (`dividing`, which last
     began at `divided_ms`). It then waits for a legal hold to be lifted (`requested`), or ends
-    (`divided`) if it keeps only what was written after the request.
+    (`divided`) if it keeps only the patient's identity and what was written after the request.
 
     Approval blocks access to the data. In status `examining`, records are checked for unexpired
     retention periods; if one is found, the status becomes `refused` and the block is lifted. In

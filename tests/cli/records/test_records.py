@@ -9,6 +9,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec import structs
 
 from cli.options import end_timestamp, timestamp
 from cli.records import bundle_submission
@@ -419,10 +420,13 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     assert [each["signer"] for each in plans] == [cli.id_of("hospital-a")] * 2
 
 
-def give_key(cli: PatientCommands) -> None:
+def give_key(cli: PatientCommands, *, restricted: bool = False) -> None:
     """Stores the patient's key in hospital A's wallet, as a program that uses the library may."""
     wallets = cli.path / "wallets"
     (key,) = load_wallet(wallets / f"{cli.patient}.wallet", b"secret").category_keys
+    if restricted:
+        category = derived_categories(bytes.fromhex(cli.pseudonym))["restricted"]
+        key = structs.replace(key, name=structs.replace(key.name, category=category))
     update_wallet(
         wallets / "hospital-a.wallet", b"secret", random_bytes, lambda it: it.with_category_key(key)
     )
@@ -493,11 +497,11 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     assert cli.fails("erasure", "request", *both)["number"] == "E070"
 
 
-@pytest.mark.parametrize("scope", [(), ("--category", "general")])
+@pytest.mark.parametrize("scope", [(), ("--category", "restricted")])
 def test_erasure_status_reminds_until_the_wallet_forgets_the_keys(
     cli: PatientCommands, scope: tuple[str, ...]
 ) -> None:
-    give_key(cli)
+    give_key(cli, restricted=True)
     asked = cli.ok("erasure", "request", *scope, "--as", cli.patient)
     status = ("erasure", "status", asked["erasure"], "--as")
     assert cli.ok(*status, "hospital-a")["keys_in_wallet"] == 0, "nothing is erased yet"

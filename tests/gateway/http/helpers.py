@@ -3,14 +3,15 @@
 from pathlib import Path
 
 from client.wallets.wallet import save_wallet
-from ledger.access import patient_queries
 from ledger.ids import new_case_id
-from ledger.schema.care import ErasureApprove, ErasureRequest
+from ledger.records.erasure_requests import is_partly_held
+from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest
 from ledger.schema.consortium import (
     ProposalVote,
     Subject,
 )
 from ledger.schema.record import RECORD
+from ledger.state import ScannedState
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.member_commands import FAST
 from tests.gateway.harness import SECRET
@@ -55,9 +56,20 @@ async def erase(
     await harness.submit(
         harness.wallet(pseudonym), ErasureRequest(case, category, (record,) if record else ())
     )
-    while patient_queries.erasure(harness.solo.store.state, case).status != "erased":
-        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
+    await approve_parts(harness, case)
     return case
+
+
+async def approve_parts(harness: Harness, erasure: bytes) -> None:
+    """Approves the parts of a request under the requester's ID until all have ended or are held."""
+    while parts := [
+        part
+        for part, entry in ERASURE.scan(harness.solo.store.state, erasure[:16])
+        if entry.request == erasure
+        and entry.ended_ms is None
+        and not is_partly_held(ScannedState(harness.solo.store.state), erasure[:16], entry)
+    ]:
+        await harness.submit(harness.a.staff["administrator"], ErasureApprove(parts[0]))
 
 
 def save_wallets(path: Path, harness: Harness, people: list[Person]) -> None:

@@ -5,10 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.access import patient_queries
 from ledger.ids import restricted_category
 from ledger.records import erasures
-from ledger.schema.care import ErasureApprove
 from tests.gateway.fhir.http.categorized import (
     begin_erasure,
     category_of,
@@ -21,11 +19,11 @@ from tests.gateway.fhir.http.subjects import TAGGED, about, write
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, pid, with_keys
 from tests.gateway.http.harness import Harness
+from tests.gateway.http.helpers import approve_parts, erase
 
 
 async def finish(harness: Harness, erasure: bytes) -> None:
-    while patient_queries.erasure(harness.solo.store.state, erasure).status != "erased":
-        await harness.submit(harness.a.staff["administrator"], ErasureApprove(erasure))
+    await approve_parts(harness, erasure)
     await harness.settled()
 
 
@@ -67,7 +65,8 @@ async def test_new_care_is_stored_during_and_after_an_erasure_and_can_be_erased_
     for _ in range(2):
         erasure = await begin_erasure(harness, patient, category)
         gone, kept = gone + kept, list(await write(harness, resource))
-        await check()
+        if more or kind != "Condition":  # In the general category, new parts erase the records.
+            await check()
         await finish(harness, erasure)
         kept += await write(harness, resource)
         await check()
@@ -110,3 +109,22 @@ async def test_late_message_stays_outdated_after_another_category_was_erased(war
     await finish(ward.harness, await begin_erasure(ward.harness, anna, restricted_category(anna)))
     await ward.accept(adt("A08", 5, pid(), "V1", ward="ER"))
     assert await ward.stored("Encounter") == before
+
+
+@pytest.mark.parametrize("extent", ["category", "record"])
+async def test_admission_after_a_partial_erasure_finds_the_same_patient(
+    ward: Ward, extent: str
+) -> None:
+    anna, harness = await with_keys(ward), ward.harness
+    await ward.accept(adt("A01", 1, pid(), "V1", "AL1|1|DA|PEN^Penicillin"))
+    [before] = await ward.stored("Patient")
+    if extent == "record":
+        await erase(harness, anna, bytes.fromhex(before["id"]))
+    else:
+        await erase(harness, anna, category=category_of(harness, f"Patient/{before['id']}"))
+    await harness.settled()
+    assert len(await ward.stored("Encounter")) == (extent == "record")
+    await ward.accept(adt("A01", 2, pid(), "V2"))
+    assert [each["id"] for each in await ward.stored("Patient")] == [before["id"]]
+    assert {each["id"][:32] for each in await ward.stored("Encounter")} == {anna.hex()}
+    assert len(await ward.stored("AllergyIntolerance")) == 1

@@ -107,6 +107,28 @@ def test_request_covers_the_person_and_each_hospital_approves_its_parts(
     assert erased(harness) == expected
 
 
+@pytest.mark.parametrize("extent", ["category", "records", "file", "all"])
+def test_only_erasing_the_whole_id_erases_who_a_joined_patient_is(
+    harness: Harness, extent: str
+) -> None:
+    name, visit = record_of("visitor", "name"), record_of("visitor", "care")
+    registered = replace(registration("visitor"), identity=name)
+    written = replace(put(visit, "care"), files=(name,) if extent == "file" else ())
+    assert harness.submit("gateway-b", registered, put(name, "name"), written).ok
+    assert harness.approved("gateway-b", join_proposal("visitor", "anna"), "anna").ok
+    harness.pass_time(WAIT_MS)
+    requests = {
+        "category": erasure(category=GENERAL),
+        "records": ErasureRequest(CASE, None, tuple(sorted((name, visit)))),
+        "file": erasure(record=visit),
+        "all": erasure(),
+    }
+    assert harness.submit("anna", requests[extent]).ok
+    assert approve_all(harness) == set()
+    assert queries.is_erased(harness.state, digest("care"))
+    assert queries.is_erased(harness.state, digest("name")) == (extent == "all")
+
+
 def test_request_cannot_name_another_persons_record(harness: Harness) -> None:
     foreign = erasure(record=record_of("twin", "x"))
     assert harness.submit("anna", foreign).code == "record.unknown"

@@ -206,7 +206,7 @@ async def test_erased_patient_record_from_a_feed_is_not_created_again(importer: 
     importer.write("a.ndjson", [patient("Liz", id="1"), observation("Patient/1", id="a")])
     assert await importer.counts() == {"created": 1, "existing": 1}
     before = importer.versions()
-    await erase(harness, known[:16], known)
+    await erase(harness, known[:16])
     for _ in range(2):  # Before and after the gateway has deleted its own data.
         assert await importer.counts() == {"erased": 2}
         await harness.settled()
