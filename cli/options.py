@@ -203,7 +203,7 @@ async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None
     erased."""
 
     async def read(digest: bytes) -> str:
-        raw = await session.api.attachment(digest)
+        raw = await session.api.attachment(digest, of=owner)
         return open_note(raw, session.network.chain_id, owner, session.wallet.keyring())
 
     return None if note is None else await _if_readable(read(note))

@@ -36,10 +36,12 @@ from chain.transaction import BODY, SIGNED, SignedTransaction, by_hash
 from chain.types import Hash
 from client import endpoints
 from client.builder import BuiltTransaction, TransactionBuilder
+from client.crypto.category import CategoryName
 from client.endpoints import Endpoint, Listing
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, Tampered, UsageError
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
+from client.models.patients import ListedRecord
 from client.models.supply import LotHolders, SupplyAlerts
 from client.transport import (
     DOWNLOAD_BYTES_MAX,
@@ -356,18 +358,33 @@ class Client:
         size = (await asyncio.to_thread(path.stat)).st_size
         await self._put(digest, chunks, size)
 
-    async def attachment(self, digest: bytes, bytes_max: int | None = None) -> bytes:
+    async def attachment(
+        self,
+        digest: bytes,
+        bytes_max: int | None = None,
+        *,
+        of: ListedRecord | CategoryName | bytes | None = None,
+    ) -> bytes:
         """Downloads an attachment. Raises `Tampered` if it does not match its hash, and
-        `InvalidMessage` if it exceeds `bytes_max`, which is 16 MiB by default."""
-        body = await self._transport.download(f"/v1/attachments/{digest.hex()}", {}, bytes_max)
+        `InvalidMessage` if it exceeds `bytes_max`, which is 16 MiB by default.
+
+        A patient or proxy must pass `of`: the record version or category key that the attachment
+        holds or, for a note, the ID of the patient.
+        """
+        path = f"/v1/attachments/{digest.hex()}"
+        body = await self._transport.download(path, _attachment_query(of), bytes_max)
         if not is_hash_of(digest, body):
             raise _hash_mismatch()
         return body
 
-    async def attachment_chunks(self, digest: bytes) -> AsyncIterator[bytes]:
-        """Streams a large attachment. Raises `Tampered` at the end if the hash does not match."""
+    async def attachment_chunks(
+        self, digest: bytes, *, of: ListedRecord | None = None
+    ) -> AsyncIterator[bytes]:
+        """Streams a large attachment. Raises `Tampered` at the end if the hash does not match.
+        A patient or proxy must pass the record version as `of`."""
         received = sha256()
-        async with self._transport.stream(f"/v1/attachments/{digest.hex()}") as chunks:
+        path = f"/v1/attachments/{digest.hex()}"
+        async with self._transport.stream(path, _attachment_query(of)) as chunks:
             async for chunk in chunks:
                 received.update(chunk)
                 yield chunk
@@ -584,6 +601,14 @@ def _submitted(response: Response) -> Submitted:
     if found.status == "committed" and None in (found.height, found.index, found.result):
         raise unusable("a committed transaction lacks its height, index or result")
     return found
+
+
+def _attachment_query(of: ListedRecord | CategoryName | bytes | None) -> dict[str, str]:
+    if isinstance(of, ListedRecord):
+        return {"record": of.id.hex(), "version": str(of.entry.version)}
+    if isinstance(of, CategoryName):
+        return {"key": f"{(of.owner + of.category + of.author).hex()}{of.epoch:08x}"}
+    return {} if of is None else {"patient": of.hex()}
 
 
 def _hash_mismatch() -> Tampered:

@@ -63,10 +63,11 @@ async def _standing_keys(
         scope = (each.category, each.author, each.entry.epoch)
         wanted = covers_category(provision.effect, provision.categories, patient, each.category)
         if wanted and each.author != reader and scope not in given:
+            name = CategoryName(patient, *scope)
             try:
                 # The wallet may still have a key that was erased, which only its seals reveal.
-                await api.attachment(each.entry.seals)
-                keys.append(await opener.category_key(CategoryName(patient, *scope)))
+                await api.attachment(each.entry.seals, of=name)
+                keys.append(await opener.category_key(name))
             except ApiError as error:
                 if error.code != "attachment.erased":
                     raise

@@ -79,7 +79,7 @@ class RecordReader:
                 "record.retracted", "the record was entered in error", "open an earlier version"
             )
         key = await self.category_key(category_name(listed.id, listed.entry, content))
-        attachment = await self._api.attachment(content.ciphertext, bytes_max)
+        attachment = await self._api.attachment(content.ciphertext, bytes_max, of=listed)
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
 
     async def category_key(self, name: CategoryName) -> CategoryKey:
@@ -122,11 +122,11 @@ class RecordReader:
         return None
 
     async def _share(self, share: GrantedShare, name: CategoryName) -> CategoryKey:
-        seals, keyring = await self._api.attachment(share.sealed), self.wallet.keyring()
+        seals, keyring = await self._api.attachment(share.sealed, of=name), self.wallet.keyring()
         return open_share(seals, name, self._chain_id, keyring, share.commitment, share.custodian)
 
     async def _unsealed(self, attachment: bytes, name: CategoryName) -> CategoryKey:
-        seals = await self._api.attachment(attachment)
+        seals = await self._api.attachment(attachment, of=name)
         return open_category_key(seals, name, self._chain_id, self.wallet.keyring())
 
 

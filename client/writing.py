@@ -125,7 +125,7 @@ async def _is_ours(
     )
     if epoch.entry.opened_by != wallet.principal:
         return False
-    seals = SEALS.decode(await api.attachment(epoch.entry.seals))
+    seals = SEALS.decode(await api.attachment(epoch.entry.seals, of=name))
     return {each.id for each in recipients} <= {each.recipient for each in seals.seals}
 
 

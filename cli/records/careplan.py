@@ -248,7 +248,7 @@ async def _matches_reference(
             if session.wallet.organization is None:
                 await _read_candidate(session, listed.id)
             key = await reader.category_key(name)
-        attachment = await session.api.attachment(content.ciphertext)
+        attachment = await session.api.attachment(content.ciphertext, of=listed)
     except (NotARecipient, InvalidMessage):
         return False
     except ApiError as error:

@@ -272,7 +272,8 @@ async def _document(session: Session, parts: Sequence[ListedErasure]) -> dict[st
     if entry.category is not None:
         what = f"category {category_label(entry.category, patient, session.wallet)}"
     erased = [each for each in parts if each.entry.status == "erased"]
-    outcome: str = min(parts, key=lambda it: it.entry.ended_ms or 0).entry.status
+    leading = min(parts, key=lambda it: (it.entry.ended_ms or 0, it.obstacle == "void"))
+    outcome: str = "void" if leading.obstacle == "void" else leading.entry.status
     if erased:
         outcome = "erased" if widest.complete else "partly erased"
     return entry_document(

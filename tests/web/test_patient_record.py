@@ -146,7 +146,7 @@ def test_a_record_that_the_node_has_changed_is_not_shown(
         listed = document["items"][0]
         text, digest = listed["attachment"], listed["record"]["content"]["ciphertext"]
         listed["attachment"] = text[:400] + "A" * 8 + text[408:] if is_inline else None
-        page.route(f"**/v1/attachments/{digest}", lambda it: it.fulfill(body=b"other bytes"))
+        page.route(f"**/v1/attachments/{digest}*", lambda it: it.fulfill(body=b"other bytes"))
         route.fulfill(json=document)
 
     page = devices.new()

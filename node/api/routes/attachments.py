@@ -1,10 +1,11 @@
 """Routes that upload and download attachments by hash, streaming in bounded memory.
 
-Attachments are encrypted, and a caller must know an attachment's hash, which cannot be guessed.
-Patients can thus download their own attachments, but cannot discover anyone else's.
+Attachments are encrypted, but a reader can keep hashes and keys after their access has ended. A
+patient or proxy must therefore name what an attachment belongs to, and still be allowed to see it.
 """
 
 import asyncio
+import struct
 from collections.abc import AsyncIterator, Iterator
 from typing import Final
 
@@ -12,11 +13,19 @@ from aiohttp import web
 
 from client.models.blocks import StoredAttachment
 from ledger import queries
+from ledger.access import patient_queries
+from ledger.ids import owner_of
+from ledger.records.moves import is_unfinished_copy
+from ledger.schema.identity import PROXY_KINDS
+from ledger.schema.record import KEY_GRANT, NOTE, RecordContent
+from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA, SUBMITTERS
+from node.api.auth.visibility import is_or_acts_for, may_see
 from node.api.server.bodies import body_chunks, check_stream
 from node.api.server.calls import Call
 from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, CHUNK_S_MAX
-from node.api.server.parameters import identifier
+from node.api.server.paging import read_state
+from node.api.server.parameters import cursor, identifier, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import BYTES, Media, Router, responds_as, responds_with
 from node.backend import Busy
@@ -33,6 +42,7 @@ from storage.errors import (
 ROUTES: Final = Router()
 OCTETS: Final = "application/octet-stream"
 QUOTA_RETRY_S: Final = 10
+_KEY_NAME: Final = struct.Struct(">16s16s16sI")
 _HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment, with its sender's owner tag")
 
 
@@ -84,11 +94,24 @@ async def put_attachment(call: Call) -> web.Response:
 
 
 @ROUTES.route(
-    "GET /v1/attachments/{hash}", PATIENT_DATA, responds_as(OCTETS, BYTES, "The attachment"), _HASH
+    "GET /v1/attachments/{hash}",
+    PATIENT_DATA,
+    responds_as(OCTETS, BYTES, "The attachment"),
+    _HASH,
+    cursor("record", 32, "for a record's content, the record's ID"),
+    number("version", 1, 2**32 - 1, "the version of that record", 1),
+    cursor("key", _KEY_NAME.size, "for a sealed key, its owner, category, author and 4-byte epoch"),
+    cursor("patient", 16, "for a note, the ID of the patient whom it is about"),
 )
 async def get_attachment(call: Call) -> web.StreamResponse:
-    """Downloads an attachment. The last chunk is sent only if the content matches its hash."""
+    """Downloads an attachment. The last chunk is sent only if the content matches its hash.
+
+    A patient or proxy must name the `record`, `key` or `patient` that the attachment belongs to,
+    and gets 404 unless they may currently see it.
+    """
     digest: bytes = call.arguments["hash"]
+    if call.authenticated.kind in PROXY_KINDS and not await _may_download(call, digest):
+        raise not_found("attachment", "path.hash")
     store = call.backend.attachments
     await call.backend.obtain([digest])
     try:
@@ -117,6 +140,41 @@ async def get_attachment(call: Call) -> web.StreamResponse:
         raise ConnectionResetError("response aborted") from None
     await response.write_eof()
     return response
+
+
+async def _may_download(call: Call, digest: bytes) -> bool:
+    """Returns whether the attachment belongs to what the query names, and the caller sees that."""
+    if record := call.arguments["record"]:
+        content = await read_state(call, lambda it: _content(it, record, call.arguments["version"]))
+        return (
+            content is not None
+            and content.ciphertext == digest
+            and await may_see(call, owner_of(record), category=content.category)
+        )
+    if key := call.arguments["key"]:
+        owner, category, _, _ = name = _KEY_NAME.unpack(key)
+        copies = await read_state(call, lambda it: _seals(it, name, call.authenticated.principal))
+        return digest in copies and await may_see(call, owner, category=category)
+    if patient := call.arguments["patient"]:
+        note = await read_state(call, lambda it: NOTE.get(decoded(it), patient, digest))
+        return note is not None and await is_or_acts_for(call, patient)
+    return False
+
+
+def _content(state: StateReader, record: bytes, version: int) -> RecordContent | None:
+    entry = queries.record_version(state, record, version)
+    return None if entry is None or is_unfinished_copy(decoded(state), record) else entry.content
+
+
+def _seals(state: StateReader, name: tuple[bytes, bytes, bytes, int], reader: bytes) -> list[bytes]:
+    """Returns the hashes of a category key's original seals and of its grants to `reader`."""
+    epoch = patient_queries.epoch(state, *name)
+    hashes = [] if epoch is None else [epoch.seals]
+    if (grant := KEY_GRANT.get(decoded(state), *name, reader)) is not None:
+        hashes += [each.sealed for each in grant.shares]
+        if grant.sealed is not None:
+            hashes.append(grant.sealed)
+    return hashes
 
 
 async def _announced_size(call: Call) -> int:

@@ -63,3 +63,14 @@ def test_commands_say_that_a_hold_keeps_part_of_the_record(cli: PatientCommands)
     assert cli.ok("erasure", "approve", asked, *ADMINISTRATOR)["status"] == "erased"
     (listed,) = cli.ok("erasure", "list", "--as", cli.patient)["erasures"]
     assert (listed["id"], listed["status"]) == (asked, "erased")
+
+
+def test_request_of_a_dismissed_proxy_is_listed_as_void(cli: PatientCommands) -> None:
+    own = ("--as", cli.patient)
+    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy")
+    with cli.cosigning("aunt") as aunt:
+        proxy = cli.ok("proxy", "appoint", *aunt, "--permission", "erasure", *own)["proxy"]
+    cli.ok("erasure", "request", "--patient", cli.pseudonym, "--as", "aunt")
+    assert cli.ok("erasure", "list", *own)["erasures"][0]["status"] == "requested"
+    cli.ok("proxy", "revoke", proxy, *own)
+    assert cli.ok("erasure", "list", *own)["erasures"][0]["status"] == "void"

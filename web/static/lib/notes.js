@@ -54,7 +54,7 @@ export async function sealNote(session, noteText, patient, recipients) {
  * @param {Session} session @param {string} hash @param {string} patient
  */
 export async function openNote(session, hash, patient) {
-  const raw = await session.attachment(hash);
+  const raw = await session.attachment(hash, `patient=${patient}`);
   const context = contextOf(session, patient);
   try {
     const [, seals, text] = decode(raw);

@@ -53,7 +53,8 @@ export async function openCategoryKey(session, name, options) {
   const keys = await keyring(session.wallet);
   /** @param {string} hash */
   async function unsealed(hash) {
-    const raw = await session.attachment(hash, options);
+    const of = `key=${owner}${category}${author}${epoch.toString(16).padStart(8, "0")}`;
+    const raw = await session.attachment(hash, of, options);
     try {
       return await openOurs(decode(raw)[0], keys, keyContext(session, name));
     } catch (cause) {
@@ -127,10 +128,9 @@ export class RecordReader {
   }
 
   /** @param {Listed} listed */
-  async #attachment({ id, attachment, record: { content } }) {
-    // A download names no patient, so ask whether the appointment or link is still active.
-    if (!attachment && !this.isSelf) await this.session.get(`/v1/records/${id}`);
-    if (!attachment) return this.session.attachment(content.ciphertext, this.options);
+  async #attachment({ id, attachment, record: { content, version } }) {
+    const of = `record=${id}&version=${version}`;
+    if (!attachment) return this.session.attachment(content.ciphertext, of, this.options);
     const raw = fromBase64url(attachment);
     if (!(await isHashOf(content.ciphertext, raw))) throw new Problem("content.tampered");
     return raw;

@@ -169,11 +169,11 @@ export class Session {
   }
 
   /**
-   * Fetches an attachment and verifies its hash.
-   * @param {string} hash @param {Options} [options]
+   * Fetches an attachment and verifies its hash. The query `of` names what it belongs to.
+   * @param {string} hash @param {string} of @param {Options} [options]
    */
-  async attachment(hash, options) {
-    const raw = await this.bytes(`/v1/attachments/${hash}`, options);
+  async attachment(hash, of, options) {
+    const raw = await this.bytes(`/v1/attachments/${hash}?${of}`, options);
     if (!(await isHashOf(hash, raw))) throw new Problem("content.tampered");
     return raw;
   }

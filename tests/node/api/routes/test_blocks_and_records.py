@@ -153,7 +153,8 @@ async def test_lists_an_owners_category_keys(node: Node) -> None:
     one = (await node.get(path, node.cast.patient)).document
     assert one == found
     seals = from_document(CategoryEntry, one["entry"]).seals.hex()
-    sealed = await node.get(f"/v1/attachments/{seals}", node.cast.patient)
+    key = f"{owner}{found['category']}{found['author']}00000000"
+    sealed = await node.get(f"/v1/attachments/{seals}?key={key}", node.cast.patient)
     assert (sealed.status, is_hash_of(bytes.fromhex(seals), sealed.body)) == (200, True)
 
 
