@@ -75,7 +75,7 @@ class Parameters(Record, frozen=True, array_like=False):
     retention_ms: Unsigned = 0
     emergency_ms: Unsigned = 4 * HOUR_MS
     emergency_review_ms: Unsigned = 7 * DAY_MS
-    emergencies_max: Unsigned = 100
+    emergencies_max: Unsigned = 500
     research_opt_out: Switch = 0
     duty_to_treat: Switch = 1
     emergency_beyond_summary: Switch = 0
@@ -118,7 +118,7 @@ PARAMETER_RANGES: Final = {
     "retention_ms": Range(0, 150 * 366 * DAY_MS, "how long a member's records cannot be erased"),
     "emergency_ms": Range(HOUR_MS, DAY_MS, "how long emergency access lasts"),
     "emergency_review_ms": Range(DAY_MS, 30 * DAY_MS, "time allowed to review an emergency"),
-    "emergencies_max": Range(50, 200, "maximum unreviewed emergencies per member"),
+    "emergencies_max": Range(50, 100_000, "maximum emergencies per member and day"),
 }
 """The allowed range and the description of each parameter that a vote can change, by name."""
 FIXED_PARAMETERS: Final = {

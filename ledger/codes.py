@@ -191,8 +191,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Open the emergency without specifying categories.",
         ),
         "emergency.closed_too_many": Explanation(
-            "The clinician has closed too many emergencies that colleagues opened and that await "
-            "review.",
+            "The clinician has closed too many of their colleagues' emergencies today.",
             "Ask the clinician who opened the emergency to close it, or let it expire.",
         ),
         "emergency.exists": Explanation(
@@ -229,29 +228,19 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The organization already has an active emergency for this patient.",
             "Use the existing emergency.",
         ),
-        "emergency.review_overdue": Explanation(
-            (
-                "The organization cannot open an emergency because its review of another "
-                "organization's emergency is overdue."
-            ),
-            (
-                "Ask your privacy officer to complete the review. To find it, run medlock "
-                "emergency list --as AUDITOR."
-            ),
-        ),
         "emergency.reviewed_already": Explanation(
             "This emergency has already been reviewed.",
             "No action is needed. The review is shown with the emergency.",
         ),
         "emergency.share_used": Explanation(
-            "The clinician has too many emergencies that are open or awaiting review.",
-            "Ask a colleague to open the emergency, and have your earlier ones reviewed.",
+            "The clinician has reached the daily limit on emergencies.",
+            "Ask a colleague to open the emergency. The count restarts at midnight UTC.",
         ),
         "emergency.too_many": Explanation(
-            "The organization has too many emergencies that are open or awaiting review.",
+            "The organization has reached the limit on emergencies until midnight UTC.",
             (
-                "Ask the patients' hospitals or a regulator to review them. If a clinician's key "
-                "was misused, have an administrator block it, so that its cases no longer count."
+                "Call the patient's hospital. If a clinician's key was misused, block it, so that "
+                "its cases no longer count. A vote can raise emergencies_max."
             ),
         ),
         "emergency.unknown": Explanation("No emergency has this id.", "Check the id."),

@@ -178,8 +178,8 @@ async def block(session: Session, principal: bytes) -> None:
     """Immediately end all access of a person, device, service or app.
 
     Requires another administrator. The principal's keys, tokens, sessions and subscriptions stop
-    working for good. A blocked clinician's unreviewed emergency accesses no longer count toward
-    your organization's limit.
+    working for good. A blocked clinician's emergency accesses no longer count toward your
+    organization's daily limit.
     """
     made = await session.submit(PrincipalBlock(principal, blocked=True), principal=principal)
     print_document(made, f"{principal.hex()} is blocked from height {made['height']}")

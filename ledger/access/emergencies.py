@@ -2,10 +2,13 @@
 reviewed by another organization (invariant 5 of docs/ledger.md)."""
 
 from itertools import islice
+from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.genesis import Parameters
+from chain.types import DAY_MS
 from ledger.access.cases import list_case
 from ledger.authority import (
     may_review,
@@ -25,21 +28,23 @@ from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request, was_blocked_since
 from ledger.schema.care import (
-    CLINICIAN_EMERGENCIES_MAX,
-    EMERGENCIES_MAX,
     EMERGENCY,
+    EMERGENCY_COUNT,
     EMERGENCY_LATEST,
     EMERGENCY_REVIEW,
     EMERGENCY_SURGE_MS,
     EMERGENCY_UNREVIEWED,
     CaseEntry,
     EmergencyClose,
+    EmergencyCountEntry,
     EmergencyEntry,
     EmergencyOpen,
     EmergencyReview,
 )
 from ledger.schema.identity import PRINCIPAL
-from ledger.state import EntryScanner
+
+SCANNED_MAX: Final = 200
+"""The maximum number of entries read to measure a surge, or to find blocked clinicians."""
 
 
 def open_emergency(request: Request, action: EmergencyOpen) -> None:
@@ -59,17 +64,17 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     check_open(request.state, patient, "categories")
     if EMERGENCY.get(request.state, action.emergency) is not None:
         raise Rejected("emergency.exists", "emergency")
-    # A jump in time makes reviews overdue at once, and afterward no emergency expires.
-    is_limited = not request.block.stands_still
-    if is_limited and overdue_review(request.state, request.author, now_ms) is not None:
-        raise Rejected("emergency.review_overdue", "emergency")
     _check_none_open(request, patient, now_ms)
-    if is_limited:
+    # While block time stands still, the day does not end.
+    if not request.block.stands_still:
         _check_limits(request)
+    for opener in (request.sender, request.author):
+        count = _count_today(request, opener)
+        _write_count(request, opener, replace(count, opened=count.opened + 1, opened_ms=now_ms))
     entry = EmergencyEntry(
         request.member,
         reviewer_of(request.state, home, request.member),
-        len(_unreviewed(request, max(0, now_ms - EMERGENCY_SURGE_MS + 1))) + 1,
+        _count_recent(request) + 1,
         request.sender,
         now_ms,
         now_ms + rules.emergency_ms,
@@ -101,45 +106,54 @@ def _index_unreviewed(
     EMERGENCY_UNREVIEWED.put(state, opener, entry.opened_ms, emergency, entry=case)
 
 
-def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> bytes | None:
-    """Returns the id of the emergency whose review by `organization` is most overdue, or None.
-
-    An organization with an overdue review cannot open emergencies. No one else is affected.
-    """
-    # The first key has the earliest deadline.
-    for key, named in state.scan(EMERGENCY_REVIEW.prefix + organization, EMERGENCY_REVIEW):
-        start = len(EMERGENCY_REVIEW.prefix) + OWNER_BYTES
-        overdue = int.from_bytes(key[start : start + TIME_BYTES], "big") < at_ms
-        return named.case if overdue else None
-    return None
+def clinician_share(parameters: Parameters) -> int:
+    """Returns the number of emergencies that one clinician may open in a UTC day."""
+    return max(10, parameters.emergencies_max // 10)
 
 
 def _check_limits(request: Request) -> None:
-    """Rejects the action if the sender or their organization has too many unreviewed cases."""
-    cases = _unreviewed(request)
-    if sum(each.opened_by == request.sender for each in cases) >= CLINICIAN_EMERGENCIES_MAX:
+    """Rejects the action if the sender or their organization has reached the day's limit. Reviews
+    play no part, because care must not depend on another organization's paperwork."""
+    if _count_today(request, request.sender).opened >= clinician_share(request.parameters):
         raise Rejected("emergency.share_used", "emergency")
-    counted = sum(not _was_opener_blocked(request, each) for each in cases)
-    # Without the second limit, an administrator could enroll and block clinicians indefinitely.
-    if counted >= request.parameters.emergencies_max or len(cases) == EMERGENCIES_MAX:
+    limit = request.parameters.emergencies_max
+    excess = _count_today(request, request.author).opened - limit
+    # Blocking at most doubles the limit, or an administrator could enroll and block indefinitely.
+    if excess >= 0 and excess >= min(limit, _count_blocked(request)):
         raise Rejected("emergency.too_many", "emergency")
 
 
-def _unreviewed(request: Request, since_ms: int = 0) -> list[EmergencyEntry]:
-    """Returns the unreviewed emergencies that the sender's organization opened at `since_ms` or
-    later, up to `EMERGENCIES_MAX` of them."""
+def _today(request: Request) -> int:
+    return request.block.timestamp_ms // DAY_MS
+
+
+def _count_today(request: Request, opener: bytes) -> EmergencyCountEntry:
+    count = EMERGENCY_COUNT.get(request.state, request.author, _today(request), opener)
+    return count or EmergencyCountEntry(0, 0, 0)
+
+
+def _write_count(request: Request, opener: bytes, count: EmergencyCountEntry) -> None:
+    EMERGENCY_COUNT.put(request.state, request.author, _today(request), opener, entry=count)
+
+
+def _count_blocked(request: Request) -> int:
+    """Counts today's emergencies of the clinicians who were blocked after their last one."""
+    prefix = EMERGENCY_COUNT.key(request.author, _today(request), request.author)[:-OWNER_BYTES]
+    blocked = 0
+    for key, count in islice(request.state.scan(prefix, EMERGENCY_COUNT), SCANNED_MAX):
+        clinician = PRINCIPAL.get(request.state, key.removeprefix(prefix))
+        if clinician is not None and was_blocked_since(request.state, clinician, count.opened_ms):
+            blocked += count.opened
+    return blocked
+
+
+def _count_recent(request: Request) -> int:
+    """Counts the organization's unreviewed emergencies of the last `EMERGENCY_SURGE_MS`."""
+    since_ms = max(0, request.block.timestamp_ms - EMERGENCY_SURGE_MS + 1)
     prefix = EMERGENCY_UNREVIEWED.prefix + request.author
     after = prefix + since_ms.to_bytes(TIME_BYTES, "big")
     listed = request.state.scan(prefix, EMERGENCY_UNREVIEWED, after)
-    return [_read(request, named.case) for _, named in islice(listed, EMERGENCIES_MAX)]
-
-
-def _was_opener_blocked(request: Request, case: EmergencyEntry) -> bool:
-    """Returns True if the signing keys of the clinician who opened the emergency `case` have since
-    been blocked, by an administrator or by a restore of their organization."""
-    opener = PRINCIPAL.get(request.state, case.opened_by)
-    assert opener is not None, "the clinician who opened an emergency is missing from the state"
-    return was_blocked_since(request.state, opener, case.opened_ms)
+    return sum(1 for _ in islice(listed, SCANNED_MAX))
 
 
 def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
@@ -156,11 +170,12 @@ def close(request: Request, action: EmergencyClose) -> None:
     now_ms = request.block.timestamp_ms
     if now_ms >= entry.ends_ms:
         raise Rejected("emergency.not_open", "emergency")
-    if entry.opened_by != request.sender:
+    if entry.opened_by != request.sender and not request.block.stands_still:
         # Limit this, because a colleague who must reopen an emergency uses up their own share.
-        count = sum(it.closed_by == request.sender != it.opened_by for it in _unreviewed(request))
-        if 2 * count >= CLINICIAN_EMERGENCIES_MAX:
+        count = _count_today(request, request.sender)
+        if 2 * count.closed >= clinician_share(request.parameters):
             raise Rejected("emergency.closed_too_many", "emergency")
+        _write_count(request, request.sender, replace(count, closed=count.closed + 1))
     closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
     _write(request, action.emergency, closed)
     end_epochs(request, owner_of(action.emergency), entry.categories)

@@ -107,6 +107,17 @@ def unreviewed_of(
     return tuple(_emergency(view, cursor) for cursor, _ in page)
 
 
+def has_late_review(state: StateReader, member: str, at_ms: int) -> bool:
+    """Returns True if a review is overdue at `at_ms` that was assigned to `member`, or that is
+    about the oldest unreviewed emergency that `member` opened."""
+    view = decoded(state)
+    return any(
+        _emergency(view, cursor).entry.review_by_ms < at_ms
+        for index in (EMERGENCY_REVIEW, EMERGENCY_UNREVIEWED)
+        for cursor, _ in index.page(view, organization_owner(member), 1)
+    )
+
+
 def disputes_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[ListedDispute, ...]:

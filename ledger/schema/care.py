@@ -28,10 +28,6 @@ from ledger.schema.fields import (
 )
 from ledger.schema.table import Table, binary, uint32, uint64
 
-EMERGENCIES_MAX: Final = 200
-"""A hard limit on one organization's unreviewed emergencies. Unlike the parameter
-`emergencies_max`, it also counts those of clinicians whose keys have since been blocked."""
-CLINICIAN_EMERGENCIES_MAX: Final = 10
 EMERGENCY_SURGE: Final = 10
 """How many of an organization's emergencies within `EMERGENCY_SURGE_MS` raise an alert."""
 EMERGENCY_SURGE_MS: Final = HOUR_MS
@@ -55,8 +51,7 @@ class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
     Sender: a clinician of the organization that opened it. A clinician may close only a limited
-    number of colleagues' emergencies: half of `CLINICIAN_EMERGENCIES_MAX`. Reviewed
-    emergencies do not count toward this limit.
+    number of colleagues' emergencies: half as many in a day as they may open.
     """
 
     emergency: CaseId
@@ -212,6 +207,15 @@ ACTIVE_HOLDS_MAX: Final = 64
 other authors together can place as many."""
 AUTHOR_HOLDS_MAX: Final = 4
 """One other author's share of those holds."""
+
+
+class EmergencyCountEntry(Record, frozen=True):
+    """How many emergencies a clinician or an organization opened on one day, and when it last did.
+    `closed` counts the emergencies of colleagues that a clinician closed."""
+
+    opened: Unsigned
+    opened_ms: Milliseconds
+    closed: Unsigned
 
 
 class EmergencyEntry(Record, frozen=True):
@@ -377,6 +381,12 @@ class HoldsEntry(Record, frozen=True):
 
 EMERGENCY: Final = Table("emergency/", EmergencyEntry, binary("emergency"))
 """Break-glass emergencies."""
+EMERGENCY_COUNT: Final = Table(
+    "emergency-count/",
+    EmergencyCountEntry,
+    binary("organization") + uint32("day") + binary("opener"),
+)
+"""Emergencies by UTC day since 1970. The opener is a clinician, or the organization as a whole."""
 EMERGENCY_LATEST: Final = Table(
     "emergency-latest/", CaseEntry, binary("patient") + binary("organization")
 )

@@ -25,6 +25,7 @@ WarningCode = Literal[
     "disk.scarce",
     "disk.low",
     "objects.failing",
+    "emergency.review_overdue",
     "erasure.withheld",
     "gateway.failures",
     "gateway.local_log",

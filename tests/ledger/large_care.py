@@ -7,7 +7,6 @@ from typing import Any, Final, get_args
 from msgspec.structs import replace
 
 from chain.card import CARD_PRINCIPALS_MAX, Card
-from chain.genesis import Parameters
 from chain.transaction import APPROVALS_MAX
 from client import endpoints
 from client.wallets.wallet import new_wallet
@@ -47,7 +46,7 @@ from tests.support.randomness import rng
 HOME, CLINIC = "hospital", "c" * 32
 AUTHOR, READER = organization_owner(HOME), f"{CLINIC} 1"
 DUPLICATES: Final = [f"duplicate {each}" for each in range(LINKS_MAX)]
-OTHERS: Final = [f"other {each}" for each in range(Parameters().emergencies_max - 1)]
+OTHERS: Final = [f"other {each}" for each in range(99)]
 CATEGORIES: Final = [GENERAL, *(person(f"{each}") for each in range(ACCESSED_RECORDS_MAX - 1))]
 CATEGORIES[-2] = build.SUMMARY  # The only category that the duplicates' denials do not cover.
 RECORDS: Final = [record_of("anna", each.hex()) for each in CATEGORIES]

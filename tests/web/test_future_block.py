@@ -8,13 +8,15 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Route
 
+from chain.genesis import Parameters
 from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
 from client.transport import Transport
 from client.verifier import NotVerified, verify_time
 from client.wallets.wallet import card, new_wallet, recipient
-from ledger.schema.care import CLINICIAN_EMERGENCIES_MAX, EmergencyClose, EmergencyOpen
+from ledger.access.emergencies import clinician_share
+from ledger.schema.care import EmergencyClose, EmergencyOpen
 from tests.support.randomness import random_bytes
 from tests.support.zygote import Fork
 from tests.web.harness import Consortium, Devices, wait
@@ -75,7 +77,7 @@ def test_commands_and_emergencies_work(consortium: Consortium, devices: Devices)
 
     async def use_up_the_limit() -> None:
         async with consortium.api("hospital-a", doctor) as api:
-            for _ in range(CLINICIAN_EMERGENCIES_MAX):
+            for _ in range(clinician_share(Parameters())):
                 builder = patient.builder(doctor)
                 note = builder.note("unconscious", owner, (recipient(builder.sender),))
                 case = builder.new_case(owner)
@@ -87,7 +89,7 @@ def test_commands_and_emergencies_work(consortium: Consortium, devices: Devices)
     consortium.do(doctor, *OPEN, patient.id, stdin="unconscious")
     patient.do("consent", "grant", "hospital-b", "--days", "7")
     warnings = wait(consortium.get("hospital-b"))["warnings"]
-    assert "chain.ahead" in [each["code"] for each in warnings]
+    assert {"chain.ahead", "emergency.review_overdue"} <= {each["code"] for each in warnings}
 
 
 def test_a_forged_time_is_not_verified(consortium: Consortium) -> None:

@@ -98,7 +98,7 @@ def test_another_organization_reviews_the_cases_of_the_patients_hospital(
 
     page.route("**/reviews?*", overdue)
     page.reload()
-    shows(page, "overdue.", "Overdue since", "your own staff cannot open emergency access")
+    shows(page, "overdue.", "Overdue since")
     decide(case(page, "Emergency access", patient), "Yes, justified", "")
 
 

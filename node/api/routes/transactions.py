@@ -20,14 +20,12 @@ from client.models.blocks import (
 from client.models.patients import ExplainedExemption
 from client.transfers import REPLICATING
 from client.wire import Submission
-from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
 from ledger.governance.rates import RATES
-from ledger.ids import organization_owner
 from ledger.queries import principal
 from ledger.schema.consent import CONSENT, ConsentGrant
 from ledger.schema.consortium import RECENT_ACTIONS, RecentActionsEntry
-from ledger.state import DecodedState, ScannedState, decoded
+from ledger.state import DecodedState, decoded
 from node.api.auth.access import SUBMITTERS, Scope, scoped
 from node.api.routes.consents import exemptions_of
 from node.api.server import problems
@@ -136,8 +134,7 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
 
 async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     """Converts the ledger's rejection of the transaction `raw` to a `Problem`, and adds what the
-    error code cannot say: which break-glass access is overdue for review, or when a rate-limited
-    action is possible again."""
+    error code cannot say: when a rate-limited action is possible again."""
     problem = problems.of(error)
     rate = next((each for each in RATES if each.code == error.code), None)
 
@@ -158,16 +155,6 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
             when = dt.datetime.fromtimestamp(allowed_ms // 1_000 + 1, dt.UTC)
             problem.cause += f" The action is possible again at {when.isoformat()}."
             problem.extra["allowed_from_ms"] = allowed_ms
-    if error.code == "emergency.review_overdue" and _may_see(call, raw):
-
-        def overdue_emergency(state: StateSnapshot) -> bytes | None:
-            owner = organization_owner(member(state))
-            return overdue_review(ScannedState(state), owner, call.next_block_ms(state))
-
-        overdue = await read_state(call, overdue_emergency)
-        if overdue is not None:
-            problem.cause += f" The overdue review is for emergency {overdue.hex()}."
-            problem.extra["emergency"] = overdue.hex()
     return problem
 
 

@@ -113,10 +113,6 @@ SCHEMA: Final[dict[str, Any]] = {
             },
         },
         "incident": {"type": "string"},
-        "emergency": {
-            "type": "string",
-            "description": "the break-glass access with an overdue review",
-        },
     },
     "required": ["type", "title", "status", "code", "detail", "field", "fix"],
 }

@@ -211,8 +211,8 @@ async def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Ha
     builder = harness.builder(harness.b.staff["administrator"])
     builder.enroll(card(colleague))
     assert await post(harness, builder) == "ok"
-    outcomes = [await break_glass(harness.b.staff["clinician"]) for _ in range(11)]
-    assert outcomes == ["ok"] * 10 + ["emergency.share_used"]
+    outcomes = [await break_glass(harness.b.staff["clinician"]) for _ in range(51)]
+    assert outcomes == ["ok"] * 50 + ["emergency.share_used"]
     assert await break_glass(colleague) == "ok"
     assert await break_glass(harness.hospitals.staff[W]["clinician"]) == "emergency.not_treating"
 

@@ -5,10 +5,8 @@ import pytest
 
 from chain.block import OK, Result
 from chain.types import DAY_MS, HOUR_MS
-from ledger.access import emergencies
 from ledger.access import patient_queries as queries
 from ledger.schema.care import (
-    EMERGENCIES_MAX,
     EMERGENCY,
     EMERGENCY_SURGE,
     EmergencyClose,
@@ -179,7 +177,7 @@ def test_one_emergency_per_transaction(harness: Harness) -> None:
 
 
 @pytest.mark.guarantee("P40")
-def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
+def test_emergencies_are_limited_per_day(harness: Harness) -> None:
     harness.set_parameters(emergencies_max=2)
     for patient in ("ben", "carl"):
         harness.register(patient)
@@ -191,7 +189,7 @@ def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
     assert harness.submit("doctor-a", third) == OK, "the limit is per organization"
     harness.submit("doctor-b", EmergencyClose(CRASH))
     assert harness.submit("nurse-b", emergency("again", "carl")) == rejection
-    assert harness.submit("auditor-a", review()) == OK
+    harness.pass_time(DAY_MS)
     assert harness.submit("nurse-b", emergency("again", "carl")) == OK
 
 
@@ -206,17 +204,22 @@ def open_many(harness: Harness, clinician: str, count: int) -> list[str]:
 
 
 @pytest.mark.guarantee("G20", "P40")
-def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness) -> None:
-    assert harness.submit("doctor-b", emergency("crash"), EmergencyClose(CRASH)) == OK
-    assert open_many(harness, "doctor-b", 10) == ["ok"] * 9 + ["emergency.share_used"]
+@pytest.mark.parametrize(("limit", "share"), [(50, 10), (None, 50), (2_100, 210)])
+def test_one_clinician_cannot_use_up_the_hospitals_emergencies(
+    harness: Harness, limit: int | None, share: int
+) -> None:
+    if limit:
+        harness.set_parameters(emergencies_max=limit)
+    assert open_many(harness, "doctor-b", share + 1) == ["ok"] * share + ["emergency.share_used"]
     assert open_many(harness, "nurse-b", 1) == ["ok"]
-    assert harness.submit("auditor-a", review()) == OK
-    assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.share_used"]
+    harness.pass_time(DAY_MS)
+    assert open_many(harness, "doctor-b", 2) == ["ok", "ok"], "no review is needed"
 
 
 @pytest.mark.guarantee("P40")
 def test_closing_a_colleagues_emergencies_cannot_use_up_their_share(harness: Harness) -> None:
     """The doctor opens access again each time that the nurse ends it, which uses the share."""
+    harness.set_parameters(emergencies_max=100)
     closings = []
     while len(closings) < 10 and closings.count("ok") == len(closings):
         name = f"again {len(closings)}"
@@ -242,12 +245,12 @@ def test_only_blocking_a_clinician_frees_the_hospitals_limit(harness: Harness) -
     assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.too_many"], "new cases count"
 
 
-def test_blocking_does_not_give_a_hospital_unlimited_emergencies(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(emergencies, "EMERGENCIES_MAX", 2)
-    assert open_many(harness, "doctor-b", 2) == ["ok", "ok"]
-    assert harness.submit("admin-b", KeyRotate(person("doctor-b"), key("x").public, None, 0)) == OK
+def test_blocking_does_not_give_a_hospital_unlimited_emergencies(harness: Harness) -> None:
+    harness.set_parameters(emergencies_max=2)
+    for name in ("doctor-b", "nurse-b"):
+        assert open_many(harness, name, 2) == ["ok", "ok"]
+        for each in (f"new {name}", name):
+            assert harness.submit("admin-b", KeyRotate(person(name), key(each).public, None, 0)).ok
     assert open_many(harness, "nurse-b", 1) == ["emergency.too_many"]
 
 
@@ -267,7 +270,7 @@ def test_emergency_records_the_recent_count(harness: Harness) -> None:
 
 def test_old_cases_do_not_hide_a_surge_while_time_stands_still(harness: Harness) -> None:
     harness.stands_still = True
-    assert set(open_many(harness, "doctor-b", EMERGENCIES_MAX)) == {"ok"}
+    assert set(open_many(harness, "doctor-b", 200)) == {"ok"}
     harness.pass_time(DAY_MS)
     open_many(harness, "doctor-b", EMERGENCY_SURGE - 1)
     assert harness.submit("doctor-b", emergency("crash")) == OK
@@ -276,8 +279,7 @@ def test_old_cases_do_not_hide_a_surge_while_time_stands_still(harness: Harness)
     assert entry.recent == EMERGENCY_SURGE
 
 
-def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> None:
-    """Hospital B cannot review its own emergency, so the missing review does not block it."""
+def test_overdue_review_blocks_no_emergency(harness: Harness) -> None:
     harness.set_parameters(emergency_ms=HOUR_MS, emergency_review_ms=DAY_MS)
     harness.register("ben")
     harness.submit("doctor-b", emergency("crash"))
@@ -287,11 +289,7 @@ def test_overdue_review_blocks_the_reviewers_emergencies(harness: Harness) -> No
     assert entry.review_by_ms == entry.opened_ms + HOUR_MS + DAY_MS
     harness.timestamp_ms = entry.review_by_ms - 1_000
     assert harness.submit("doctor-a", emergency("in time", "ben")) == OK
-    assert harness.submit("nurse-a", emergency("late")) == Result(
-        "emergency.review_overdue", "actions[0].emergency"
-    )
     assert harness.submit("doctor-b", emergency("elsewhere")) == OK
-    assert harness.submit("auditor-a", review()) == OK
     assert harness.submit("nurse-a", emergency("late")) == OK
 
 

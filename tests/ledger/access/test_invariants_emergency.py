@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from chain.genesis import Parameters
+from chain.types import DAY_MS
 from ledger.access import patient_queries as queries
 from ledger.access import task_queries
 from ledger.ids import emergency_summary, organization_owner
@@ -29,6 +30,7 @@ class Emergency:
     id: bytes
     patient: str
     hospital: str
+    opened_ms: int
     ends_ms: int
     review_by_ms: int
     reviewed: bool = False
@@ -83,16 +85,13 @@ class Emergencies(RuleBasedStateMachine):
     def open(self, sender: str, patient: str, wide: int) -> None:
         self.count += 1
         now, hospital = self.now, HOSPITALS.get(sender, "")
-        waiting = [each for each in self.model.emergencies if not each.reviewed]
-        overdue = any(each.owed_by == hospital and each.review_by_ms < now for each in waiting)
-        room = sum(each.hospital == hospital for each in waiting) < LIMITS.emergencies_max
-        allowed = (
-            sender in HOSPITALS
-            and not overdue
-            and room
-            and not self.is_active(hospital, patient)
-            and wide
-        )
+        today = [
+            each.hospital
+            for each in self.model.emergencies
+            if each.opened_ms // DAY_MS == now // DAY_MS
+        ]
+        room = today.count(hospital) < LIMITS.emergencies_max
+        allowed = sender in HOSPITALS and room and not self.is_active(hospital, patient) and wide
         categories = () if wide else (GENERAL,)
         action = emergency(str(self.count), patient, categories)
         assert self.harness.submit(sender, action).ok == bool(allowed)
@@ -100,7 +99,9 @@ class Emergencies(RuleBasedStateMachine):
             ends_ms = now + LIMITS.emergency_ms
             deadline = ends_ms + LIMITS.emergency_review_ms
             self.model.emergencies.append(
-                Emergency(case_of(patient, str(self.count)), patient, hospital, ends_ms, deadline)
+                Emergency(
+                    case_of(patient, str(self.count)), patient, hospital, now, ends_ms, deadline
+                )
             )
 
     @precondition(lambda self: self.model.emergencies)

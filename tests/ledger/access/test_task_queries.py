@@ -153,8 +153,9 @@ def test_overdue_reviews_are_listed_first(harness: Harness) -> None:
     now_ms = harness.timestamp_ms + BLOCK_MS
     due = tasks.reviews_due(harness.state, "hospital-a", limit=9)
     assert [each.entry.review_by_ms < now_ms for each in due] == [True, False]
-    refused = harness.submit("doctor-a", emergency("another", "carl"))
-    assert refused.code == "emergency.review_overdue"
+    for member, expected in ("hospital-a", True), ("hospital-b", True), ("wholesaler", False):
+        assert tasks.has_late_review(harness.state, member, now_ms) == expected
+        assert not tasks.has_late_review(harness.state, member, due[0].entry.review_by_ms)
 
 
 def test_settled_cases_stay_in_both_organizations_histories(

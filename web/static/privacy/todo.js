@@ -210,12 +210,10 @@ function Change(props) {
 function Review(props) {
   const {
     session,
-    item: { id, emergency, dueMs },
+    item: { id, emergency },
   } = props;
   const name = session.nameOf(emergency.organization);
-  const blocksUs = dueMs < session.nowMs() && emergency.reviewer === session.wallet.organization;
   return html`<${Case} ...${props} title=${t("privacy.review.title")} by=${emergency.opened_by}>
-    ${blocksUs && html`<p><strong>${t("privacy.review.blocks")}</strong></p>`}
     <p>${t("privacy.review.what", { name, when: dateTime(emergency.opened_ms) })}</p>
     <${StaffNote} session=${session} patient=${patientOf(id)} hash=${emergency.note} />
     ${emergency.recent > 1 && html`<p>${t("privacy.review.recent", { name, count: emergency.recent })}</p>`}

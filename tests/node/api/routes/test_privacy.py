@@ -8,7 +8,6 @@ from chain.types import DAY_MS
 from client.builder import AccessClaim, TransactionBuilder
 from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
-from client.wire import SUBMISSION, Submission
 from ledger.actions import Action
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
@@ -84,7 +83,7 @@ async def test_emergencies_are_listed_for_the_organization_that_opened_them(node
     assert await listed(node, f"{OWN}/reviews") == []
 
 
-async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
+async def test_overdue_review_blocks_no_emergency(node: Node) -> None:
     await with_a_record(node)
     rng = node.solo.consortium.random
     stranger = new_wallet("clinician", "hospital-b", rng)
@@ -92,25 +91,10 @@ async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
     builder.enroll(card(stranger))
     await committed(node, builder)
     await committed(node, opening(node, node.cast.patient, stranger))
-    (due,) = await listed(node, f"{OWN}/reviews")
 
     node.clock.now_s += 8 * DAY_MS / 1_000
     node.tokens.clear()
-    built = node.transactions.finish(opening(node, node.cast.patient))
-    reply = await node.submit(built.raw, built.attachments)
-    assert (reply.status, reply.code) == (422, "emergency.review_overdue")
-    assert reply.document["emergency"] == due["id"]
-    assert due["id"] in reply.document["detail"]
-
-    relayed = Submission(built.raw, built.attachments)
-    reply = await node.ask(
-        "POST",
-        "/v1/transactions",
-        wallet=node.cast.other_administrator,
-        data=SUBMISSION.encode(relayed),
-        headers={"Content-Type": "application/msgpack"},
-    )
-    assert (reply.code, reply.document.get("emergency")) == ("emergency.review_overdue", None)
+    await committed(node, opening(node, node.cast.patient))
 
 
 @pytest.mark.guarantee("P13")
