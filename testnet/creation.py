@@ -209,6 +209,7 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
             made[f"hl7v2.senders.{name}.application"] = name.upper()
             made[f"hl7v2.senders.{name}.master"] = master
             made[f"hl7v2.senders.{name}.numbers"] = {"HOSP": system, "": system}
+        made["hl7v2.senders.laboratory.result_category"] = "laboratory"
     made |= settings.given(node.name)
     if "hl7v2.listen" not in made:
         # Settings for all nodes may change a sender that only the hospitals have.

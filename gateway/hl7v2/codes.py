@@ -1,5 +1,6 @@
 """Translates HL7 v2 code tables to FHIR codes, following HL7's v2-to-FHIR guide."""
 
+from collections.abc import Collection
 from typing import Final
 
 
@@ -38,7 +39,7 @@ MEDIA_TYPES: Final = {
 }
 """The media type for each subtype of embedded file in HL7 v2 table 0291."""
 
-NUMBER_TYPES: Final = ("MR", "PI", "MRN", "")
+NUMBER_TYPES: Final = ("MR", "PI", "PT", "MRN", "")
 SEXES: Final = _table(female="F", male="M", other="O A N", unknown="U")
 NAME_USES: Final = _table(official="L", usual="D", maiden="M", nickname="N", old="BAD NOUSE")
 ADDRESS_USES: Final = _table(home="H", work="B O", temp="C", old="BA")
@@ -68,6 +69,12 @@ RESULT_STATUSES: Final = _table(
     cancelled="X N",
     entered_in_error="D W",
 )
+RESULT_CATEGORIES: Final = _table(
+    laboratory="BG BLB CH CP HM IMM LAB MB MCB MYC OSL SP SR TX VR",
+    imaging="CT CUS NMR NMS OUS RAD RUS RX VUS XRC",
+    procedure="CTH EC EN PF",
+)
+"""The category of the results of each department (HL7 v2 table 0074)."""
 INTERPRETATIONS: Final = ("L", "H", "LL", "HH", "<", ">", "N", "A", "AA", "S", "R", "I")
 """The abnormal result flags (HL7 v2 table 0078) that mean the same in FHIR."""
 DOCUMENT_STATUSES: Final = _table(preliminary="DI DO IP IN PA", final="AU LA")
@@ -77,6 +84,10 @@ VACCINATION_STATUSES: Final = _table(completed="CP PA", not_done="RE NA")
 ORDER_CONTROLS: Final = _table(
     active="RL OE OR", cancelled="CA OC CR", stopped="DC OD DR RP RU", on_hold="HD OH HR"
 )
+IMPLIED_STATUSES: Final = _table(
+    active="NW OK XO XX XR RO RE RF AF FU OF CH PA SN NA", unknown="SC"
+)
+"""The order control codes that change no status, and what each implies for an order without one."""
 ORDER_STATUSES: Final = _table(
     active="A IP SC",
     completed="CM",
@@ -85,6 +96,17 @@ ORDER_STATUSES: Final = _table(
     on_hold="HD",
     entered_in_error="ER",
 )
+
+_ACTIONS: Final = ("A", "D", "U", "X")
+STATUS_FIELDS: Final[dict[str, dict[int, Collection[str]]]] = {
+    "DG1": {21: _ACTIONS},
+    "IAM": {6: _ACTIONS, 17: (*ALLERGY_VERIFICATIONS, "I")},
+    "OBR": {25: REPORT_STATUSES},
+    "OBX": {11: RESULT_STATUSES},
+    "RXA": {20: VACCINATION_STATUSES, 21: _ACTIONS},
+    "TXA": {17: DOCUMENT_STATUSES, 19: DOCUMENT_AVAILABILITIES},
+}
+"""For each segment, the fields that say whether its content is valid, and their known codes."""
 
 _USUAL: Final = ("U", "L", "M", "N")
 CONFIDENTIALITY: Final = {

@@ -5,15 +5,17 @@ from datetime import tzinfo
 from typing import Final
 
 from chain.errors import Kind
+from gateway.hl7v2 import codes
 from gateway.hl7v2.admissions import add_admission, person
-from gateway.hl7v2.builder import Builder
+from gateway.hl7v2.builder import Builder, known_code
+from gateway.hl7v2.coverage import unmapped
 from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
 from gateway.hl7v2.message import Message, Rejected
 from gateway.hl7v2.resources import Conversion, Person
 from gateway.hl7v2.results import add_document, add_reports, with_joined_files
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
-MERGES: Final = ("ADT^A40", "ADT^A47")
+MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
 _PERSONS_MAX: Final = 16
 _ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
 _MAPPERS: Final = {
@@ -21,6 +23,7 @@ _MAPPERS: Final = {
     **dict.fromkeys((f"MDM^T{each:02}" for each in range(1, 12)), add_document),
     "ORU^R01": add_reports,
     "VXU^V04": add_vaccinations,
+    "RDE^O01": add_prescriptions,
     "RDE^O11": add_prescriptions,
 }
 _COMMANDS: Final = {
@@ -33,7 +36,8 @@ _COMMANDS: Final = {
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
-    """Converts an HL7 v2 message to FHIR resources. A time without an offset is in `time_zone`.
+    """Converts an HL7 v2 message to FHIR resources. A time without an offset has that of MSH-7,
+    or else is in `time_zone`.
 
     Raises `Rejected` with the acknowledgment code AR (rejected) for an unsupported message type or
     version, and AE (error) for faulty content.
@@ -41,6 +45,8 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     header = message.header
     kind = header.value(9)
     event = f"{kind}^{message.trigger}"
+    if event == "ADT^A34":  # Version 2.3.1 replaced this event.
+        event = "ADT^A40"
     if event in NEVER_IGNORED and event not in MERGES:
         command = _COMMANDS.get(event, "patient merge")
         text = (
@@ -58,12 +64,22 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if continued := message.all("ADD", "DSC"):
         text = "a segment or the message is continued, so a value would be cut; send it whole"
         raise Rejected(continued[0].problem("hl7v2.malformed", text))
+    for segment in message.segments:
+        for position, known in codes.STATUS_FIELDS.get(segment.name, {}).items():
+            known_code(segment, position, known)
+    message = with_joined_files(message)
     builder = Builder(message, sender, time_zone)
     persons = _persons(builder, message, event)
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}
-        _MAPPERS[event](builder, with_joined_files(message))
-    return Conversion(event, persons, builder.resources(), tuple(builder.warnings))
+        _MAPPERS[event](builder, message)
+    return Conversion(
+        event,
+        persons,
+        builder.resources(),
+        (*unmapped(message), *builder.warnings),
+        has_allergy_list=bool(message.all("AL1")),
+    )
 
 
 def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ...]:

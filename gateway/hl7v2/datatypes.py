@@ -32,14 +32,22 @@ def moment(field: Field, zone: tzinfo) -> Moment:
     found = _TIME.fullmatch(field.component())
     if found is None or len(found[1]) < _DAY:
         raise ValueError
-    digits, fraction, sign, hours, minutes = found.groups("")
+    digits, fraction, *_ = found.groups("")
     local = datetime.fromisoformat(f"{digits[:_DAY]}T{digits[_DAY:]:0<6}.{fraction:0<6}")
-    if sign:
-        zone = timezone(timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
+    zone = offset(field) or zone
     first, second = (_with_offset(local.replace(tzinfo=zone, fold=fold)) for fold in (0, 1))
     span = timedelta(seconds=_SPANS_S.get(len(digits), 0))
     last = max(first, second) + max(span - timedelta(microseconds=1), timedelta())
     return Moment(first, last.astimezone(second.tzinfo))
+
+
+def offset(field: Field) -> tzinfo | None:
+    """Returns the UTC offset of the HL7 v2 timestamp in `field`, or None if it has none."""
+    found = _TIME.fullmatch(field.component())
+    if found is None or not found[3]:
+        return None
+    sign, hours, minutes = found.group(3, 4, 5)
+    return timezone(timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
 
 
 def _with_offset(time: datetime) -> datetime:
@@ -80,21 +88,30 @@ def ordinal(field: Field) -> Number:
 
 
 def quantity(amount: str, unit: Field) -> Element:
-    code = _code(unit.component(1))
-    if code and unit.component(3).upper() == "UCUM" and not _has_exponent(unit):
+    code, _, system = _unit_parts(unit)
+    if code and system.upper() == "UCUM" and "^" not in code:
         system = codes.SYSTEMS["UCUM"]
         return {"value": number(amount), "unit": code, "system": system, "code": code}
     return {"value": number(amount), "unit": unit_name(unit)}
 
 
 def unit_name(unit: Field) -> str:
-    return f"{unit.component(1)}^{unit.component(2)}" if _has_exponent(unit) else label(unit)
+    code, text, _ = _unit_parts(unit)
+    return code if "^" in code else text or code
 
 
-def _has_exponent(unit: Field) -> bool:
-    """Returns whether the first `^` in a unit marks an exponent, as in `10^9/L` or `kg/m^2`. It
-    normally separates a field's components, but some senders do not escape it."""
-    return bool(unit.component(1).endswith(("10", "m")) and re.match(r"-?\d", unit.component(2)))
+def _unit_parts(unit: Field) -> tuple[str, str, str]:
+    """Returns the code, text and coding system of a unit. A `^` normally separates them, but some
+    senders also use it for powers without escaping it, as in `10^9/L` or `K/MM^3`."""
+    parts = [unit.component(1)]
+    for part in map(unit.component, range(2, 9)):
+        power = r"-?\d" if parts[-1].endswith("10") else r"(-\d|[2-9])($|[/.*)])"
+        if parts[-1] and re.match(power, part):
+            parts[-1] += f"^{part}"
+        else:
+            parts.append(part)
+    code, text, system, *_ = (*parts, "", "")
+    return _code(code), text, system
 
 
 def quantity_range(low: str, high: str, unit: Field) -> Element:

@@ -144,6 +144,12 @@ def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: b
     return found.union(filter(None, results))
 
 
+def allergies(store: ResourceStore, known: Known) -> list[bytes]:
+    """Returns the IDs of this organization's AllergyIntolerance records of the patient `known`."""
+    found = store.record_index.own_of_type(_pseudonyms(store, known), "AllergyIntolerance")
+    return [each for each in found if is_own(store, each)]
+
+
 def descendants(store: ResourceStore, document: Converted, known: Known | None) -> set[bytes]:
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""

@@ -1,11 +1,13 @@
 """Converts the HL7 v2 segments for vaccinations and prescriptions to FHIR."""
 
+import re
 from typing import Final
 
+from client.fhir_json import Number
 from gateway.hl7v2 import codes, datatypes
-from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, required
+from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required
 from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
-from gateway.hl7v2.message import Message, Rejected, Segment
+from gateway.hl7v2.message import Field, Message, Rejected, Segment
 from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
@@ -21,8 +23,15 @@ _TIMING_DETAILS: Final = {
     6: "Duration",
     9: "Priority",
     10: "Condition",
+    12: "Conjunction",
+    13: "Each over",
     14: "Total occurrences",
 }
+_OLDER_TIMING: Final = {2: 1, 6: 3, 7: 4, 8: 5, 9: 6, 10: 7, 11: 8, 12: 9, 13: 11, 14: 12}
+"""For fields of a timing segment (TQ1), the component of the older data type (TQ) that has them."""
+_DAILY: Final = {"QD": "1", "DAILY": "1", "BID": "2", "TID": "3", "QID": "4"}
+_PERIOD_UNITS: Final = {"S": "s", "H": "h", "D": "d", "W": "wk", "L": "mo"}
+"""The units of HL7 v2 table 0335, except M, which means minutes there but months to many people."""
 _DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
 
 
@@ -106,7 +115,9 @@ def _add_prescription(builder: Builder, order: Message) -> None:
     if len(order.all("RXE")) > 1:
         text = "the order has several RXE segments; send an ORC before each"
         raise Rejected(orc.problem("hl7v2.malformed", text))
-    status = codes.ORDER_CONTROLS.get(orc.value(1)) or builder.code(orc, 5, codes.ORDER_STATUSES)
+    control = known_code(orc, 1, codes.ORDER_CONTROLS | codes.IMPLIED_STATUSES)
+    status = codes.ORDER_CONTROLS.get(control)
+    status = status or codes.ORDER_STATUSES.get(known_code(orc, 5, codes.ORDER_STATUSES))
     ingredients = [
         " ".join(("Component:", datatypes.label(rxc.field(2)), rxc.text(3), identity(rxc.field(4))))
         for rxc in encoded.all("RXC")
@@ -118,14 +129,17 @@ def _add_prescription(builder: Builder, order: Message) -> None:
         "medicationCodeableConcept": builder.concept(rxe, 2),
         "subject": builder.patient,
         "requester": builder.one(orc, 12, datatypes.staff),
-        "dosageInstruction": _dosages(builder, encoded, orc) if rxe.sequence else None,
+        "dosageInstruction": _dosages(builder, encoded, order) if rxe.sequence else None,
         "dispenseRequest.quantity": builder.one(
             rxe, 10, lambda it: quantity(it.text(), rxe.field(11))
         ),
         "note": [{"text": each} for each in (comment(order.split("OBX")[0]), *ingredients)],
     }
     requested = datatypes.label(order.first("RXO").field(1)) or "Unnamed"
-    defaults = {"status": "active", "medicationCodeableConcept": {"text": requested}}
+    defaults = {
+        "status": codes.IMPLIED_STATUSES.get(control, "unknown"),
+        "medicationCodeableConcept": {"text": requested},
+    }
     if isinstance(authored := builder.time(orc, 9), str):  # Later messages have a new ORC-9.
         defaults["authoredOn"] = authored
     key = builder.numbered(number, orc.value(2, 2))
@@ -134,17 +148,20 @@ def _add_prescription(builder: Builder, order: Message) -> None:
     add_observations(builder, order, key, {"basedOn": [added]}, is_restricted=restricted)
 
 
-def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
+def _dosages(builder: Builder, encoded: Message, order: Message) -> list[Element]:
     """Returns a FHIR Dosage for each timing segment (TQ1) of the pharmacy order `encoded`. Only the
-    first Dosage has the dose, route and instructions from the RXE and RXR. `orc` is the common
-    order segment (ORC), where older senders may put the timing."""
+    first Dosage has the dose, route and instructions from the RXE and RXR. The rest of the `order`
+    supplies the timing if `encoded` has none."""
     rxe = encoded.header
-    timings = encoded.all("TQ1") or [encoded.first("TQ1")]
+    timings = (
+        encoded.all("TQ1")
+        or [*map(_as_segment, rxe.repetitions(1))]
+        or order.all("TQ1")
+        or [*map(_as_segment, order.header.repetitions(7))]
+        or [order.first("TQ1")]
+    )
     dosages = [_timed_dosage(builder, each) for each in timings]
     details = dosages[0]["additionalInstruction"]
-    if not timings[0].sequence:  # Before version 2.5, the timing is a field.
-        older = rxe.repetitions(1) or orc.repetitions(7)
-        details += [{"text": f"Timing: {words(each)}"} for each in older]
     low, high, unit = rxe.value(3), rxe.value(4), rxe.field(5)
     dose: Element = {}
     try:
@@ -163,9 +180,9 @@ def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
             details.append({"text": f"{name}: {amount} {unit_name(rxe.field(position + 1))}"})
     details += _details(rxe, _DOSE_DETAILS)
     # Instructions are coded values, but most senders put free text there.
-    instructions = rxe.text(7, lines=True).lstrip(rxe.encoding.component)
+    details.append({"text": rxe.text(7, lines=True).lstrip(rxe.encoding.component)})
     route = builder.concept(encoded.first("RXR"), 1)
-    dosages[0] |= {"text": instructions, "route": route, "doseAndRate": [dose]}
+    dosages[0] |= {"route": route, "doseAndRate": [dose]}
     return dosages
 
 
@@ -177,12 +194,32 @@ def _details(segment: Segment, names: dict[int, str]) -> list[Element]:
     ]
 
 
+def _as_segment(timing: Field) -> Segment:
+    """Returns the TQ1 that is equivalent to a timing field (TQ) from before version 2.5."""
+    components = dict(enumerate(timing.raw.split(timing.encoding.component), 1))
+    fields = {at: components.get(old, "") for at, old in _OLDER_TIMING.items()}
+    fields[3], _, fields[4] = components.get(2, "").partition(timing.encoding.subcomponent)
+    return Segment("TQ1", [fields.get(at, "") for at in range(max(fields) + 1)], timing.encoding)
+
+
+def _frequency(pattern: str) -> Element:
+    """Converts a repeat pattern such as Q6H to elements of `Timing.repeat`, or none if unknown."""
+    found = re.fullmatch(r"Q([1-9][0-9]{0,3})(.)", pattern)
+    if found and found[2] in _PERIOD_UNITS:
+        times, period, unit = "1", found[1], _PERIOD_UNITS[found[2]]
+    elif pattern in _DAILY:
+        times, period, unit = _DAILY[pattern], "1", "d"
+    else:
+        return {}
+    return {"frequency": Number(times), "period": Number(period), "periodUnit": unit}
+
+
 def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
     pattern = ", ".join(words(each) for each in tq1.repetitions(3))
     return {
         "timing": {
             "code": {"text": pattern},
-            "repeat": {"boundsPeriod": builder.period(tq1, 7, 8)},
+            "repeat": {**_frequency(pattern.upper()), "boundsPeriod": builder.period(tq1, 7, 8)},
         },
         "asNeededBoolean": tq1.value(9) == "PRN" or None,
         "additionalInstruction": [

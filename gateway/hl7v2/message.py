@@ -5,6 +5,7 @@ escape. Positions start at 1, as in the standard.
 """
 
 import codecs
+import dataclasses
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -24,7 +25,7 @@ NULL: Final = '""'
 
 _HEADER: Final = re.compile(r"MSH([!#-/:-@\[-`{-~])([!#-/:-@\[-`{-~]{4,5}?)\1")
 _SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
-_MAPPED: Final = "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|TXA|RX[ACEOR]|TQ1"
+_MAPPED: Final = "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|TXA|RX[ACEOR]|SPM|TQ1"
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
@@ -121,9 +122,17 @@ class Segment:
     fields: list[str]
     encoding: Encoding
     sequence: int = 0
+    _read: set[int] = dataclasses.field(default_factory=set, compare=False)
+
+    def is_unread(self, position: int) -> bool:
+        """Returns whether the field at `position` has a value that no other method has read."""
+        if position in self._read or position >= len(self.fields):
+            return False
+        return bool(self.fields[position].strip(f' "{self.encoding.delimiters}'))
 
     def raw(self, position: int) -> str:
         """Returns a field as it was sent, or "" if it is missing."""
+        self._read.add(position)
         return self.fields[position] if position < len(self.fields) else ""
 
     def field(self, position: int) -> Field:
@@ -221,11 +230,15 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
     if not header.sequence:
         text = "the message does not start with MSH and five different delimiters, such as |^~\\&"
         raise Rejected(header.problem("hl7v2.malformed", text), Kind.UNSUPPORTED)
+    if len(data) > MESSAGE_BYTES_MAX:
+        text = "the message has over 8 MiB; upload its files with POST /fhir/R4/Binary, attach "
+        text += "them to a DocumentReference, and send any other content without them"
+        raise Rejected(Problem("hl7v2.too_large", text))
     delimiters = header.encoding.delimiters
     counts = [data.count(each) for each in delimiters.encode()]
     # A repetition takes about as long to convert as a segment.
-    if len(data) > MESSAGE_BYTES_MAX or sum(counts) > DELIMITERS_MAX or counts[2] > SEGMENTS_MAX:
-        text = f"the message has over 8 MiB, {DELIMITERS_MAX} delimiters or {SEGMENTS_MAX} "
+    if sum(counts) > DELIMITERS_MAX or counts[2] > SEGMENTS_MAX:
+        text = f"the message has over {DELIMITERS_MAX} delimiters or {SEGMENTS_MAX} "
         text += "repetitions; send it in parts"
         raise Rejected(Problem("hl7v2.too_large", text))
     codec = CHARSETS.get((header.value(18) or charset).upper(), "")

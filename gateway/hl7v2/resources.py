@@ -112,6 +112,8 @@ class Conversion:
     persons: tuple[Person, ...] = ()
     resources: tuple[Converted, ...] = ()
     warnings: tuple[Problem, ...] = ()
+    has_allergy_list: bool = False
+    """Whether the message lists all allergies (AL1), as opposed to changing single ones (IAM)."""
 
 
 def without(conversion: Conversion, dropped: Collection[str]) -> Conversion:
@@ -225,7 +227,7 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
         notes = objects_at(stored, ("note",))
         merged["note"] = [it for _, it in notes if not str(it.get("text")).startswith(UNIT_NOTE)]
     statuses = objects_at(stored, ("verificationStatus.coding",))
-    if any(each.get("code") == "entered-in-error" for _, each in statuses):
+    if any(each.get("code") in ("entered-in-error", "refuted") for _, each in statuses):
         del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.
     if changes.get("deceasedBoolean") and "deceasedDateTime" in stored.keys() - changes.keys():
         changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}

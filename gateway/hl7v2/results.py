@@ -14,6 +14,7 @@ from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
+from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNIT_NOTE, placeholder_of
 
 _NUMBER_LENGTH_MAX: Final = 256
@@ -74,6 +75,7 @@ def _next_part(first: Segment, last: str, obx: Segment) -> str:
 
 def add_reports(builder: Builder, message: Message) -> None:
     """Adds to `builder` the DiagnosticReports and Observations of a results (ORU) message."""
+    context = ReportContext(builder, message)
     for order in message.split("ORC"):
         orc, restricted = order.first("ORC"), is_restricted(order.all("ORC", "TXA"))
         own, requested = _order_number(orc, 3), _order_number(orc, 2)
@@ -83,7 +85,7 @@ def add_reports(builder: Builder, message: Message) -> None:
                 continue
             number = _order_number(group.header, 3) or own
             number = number or _order_number(group.header, 2) or requested
-            _add_report(builder, group, number or ("", ""), restricted=restricted)
+            _add_report(builder, group, number or ("", ""), context, restricted=restricted)
 
 
 def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
@@ -97,7 +99,12 @@ def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
 
 
 def _add_report(
-    builder: Builder, group: Message, number: tuple[str, str], *, restricted: bool
+    builder: Builder,
+    group: Message,
+    number: tuple[str, str],
+    context: ReportContext,
+    *,
+    restricted: bool,
 ) -> None:
     obr = group.header
     value = required(number[0], obr, 3, "order number")
@@ -107,9 +114,10 @@ def _add_report(
     options: Element = {"event_time": builder.past_moment(obr, 22), "is_restricted": restricted}
     code = builder.concept(obr, 4)
     shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
+    of_report, of_results = context.elements(group)
     files = _Files(builder, key)
     results = [
-        _add_observation(builder, each, key, shared, options)
+        _add_observation(builder, each, key, shared | of_results, options)
         for each in _results(group)
         if not files.add(each.header)
     ]
@@ -118,7 +126,7 @@ def _add_report(
         **shared,
         "identifier": [{"value": value}],
         "status": builder.code(obr, 25, codes.REPORT_STATUSES),
-        "category": [builder.one(obr, 24, lambda field: {"text": datatypes.label(field)})],
+        **of_report,
         "code": code,
         "subject": builder.patient,
         "result": results,
@@ -183,6 +191,9 @@ def _add_observation(
         "performer": builder.each(obx, 16, datatypes.staff),
         "note": [{"text": comment(result)}, {"text": unit and UNIT_NOTE + unit}],
     }
+    if "focus" in shared and isinstance(elements["code"], dict):  # Few readers show the focus.
+        name, parent_name = datatypes.label(obx.field(3)), shared["focus"][0]["display"]
+        elements["code"]["text"] = f"{elements['code']['text'] or name} ({parent_name})"
     key = builder.numbered(parent, identity(obx.field(3)), obx.value(4))
     return builder.add(result, "Observation", key, elements, defaults=_DEFAULTS, **options)
 
@@ -214,14 +225,15 @@ def _text(group: Message) -> str:
 def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
     """Converts an observation's value (OBX-5) of the HL7 v2 data type `kind` to a FHIR `value[x]`
     element. Raises `ValueError` if that would lose any part of the value."""
-    field, unit = obx.field(5), obx.field(6)
+    field = obx.field(5)
     count = field.raw.rstrip(field.encoding.component).count(field.encoding.component) + 1
     if kind == "NM":
-        return {"valueQuantity": quantity(field.text(), unit)}
+        return {"valueQuantity": quantity(field.text(), obx.field(6))}
     if kind in ("CE", "CWE", "CNE") and identity(field):
         return {"valueCodeableConcept": builder.to_concept(field)}
     if kind in ("DT", "DTM", "TS") and count == 1 and isinstance(at := builder.time(obx, 5), str):
         return {"valueDateTime": at}
+    unit = obx.field(6)
     match [field.component(each + 1) for each in range(min(count, 5))] if kind == "SN" else []:
         case [sign, amount] if sign in _COMPARATORS:
             comparator = "" if sign == "=" else sign
@@ -241,14 +253,17 @@ def add_document(builder: Builder, message: Message) -> None:
     (number, key), (parent, parent_key) = _document_number(txa, 12), _document_number(txa, 13)
     required(number, txa, 12, "document number")
     files = _Files(builder, key)
-    lines = []
+    lines, names = [], []
     for result in message.groups("OBX"):
         if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
             unit = datatypes.unit_name(result.header.field(6))
-            lines.append(f"{_text(result)} {unit}" if unit else _text(result))
+            names.append(datatypes.label(result.header.field(3)))
+            line = f"{_text(result)} {unit}" if unit else _text(result)
+            lines.append(f"{names[-1]}: {line}" if result.header.value(2) in ("NM", "SN") else line)
         lines += [each.text(3, lines=True) for each in result.all("NTE")]
     if (text := "\n".join(lines)).strip():
-        files.attach("text/plain; charset=utf-8", text.encode(), "", position=0)
+        title = ", ".join(dict.fromkeys(filter(None, names)))
+        files.attach("text/plain; charset=utf-8", text.encode(), title, position=0)
     if not files.binaries and message.trigger in _WITH_CONTENT:
         warning = "the document has no content; send it in OBX-5"
         raise Rejected(message.first("OBX").problem("hl7v2.no_content", warning, 5))

@@ -220,6 +220,14 @@ class RecordIndex:
                 if known.searchable and resource_type in {None, known.type}
             }
 
+    def own_of_type(self, patients: Iterable[bytes], resource_type: str) -> list[bytes]:
+        """Returns the IDs of the records of one resource type that this organization wrote about
+        `patients`, without checking permissions."""
+        with self._database.reading() as rows:
+            return [
+                it for each in patients for it in self._index.own_of_type(rows, each, resource_type)
+            ]
+
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
         """Returns the index entries of one resource type that this organization wrote about
         `patients`, without checking permissions."""

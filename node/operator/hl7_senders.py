@@ -4,7 +4,7 @@ import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -14,7 +14,10 @@ CHARSETS: Final = {
     "ASCII": "ascii",
     "UNICODE UTF-8": "utf-8",
     "UTF-8": "utf-8",
-    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
+    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(2, 9), 15)},
+    # Windows sends its own punctuation under these names, in place of unused control characters.
+    "8859/1": "cp1252",
+    "8859/9": "cp1254",
 }
 """The Python codec for each supported character set of HL7 table 0211."""
 NEVER_IGNORED: Final = frozenset(
@@ -41,6 +44,8 @@ class Sender:
     """The URI for each of the sender's local coding systems."""
     charset: str = "UNICODE UTF-8"
     """The character set of messages whose MSH-18 is empty, as named in HL7 table 0211."""
+    result_category: Literal["laboratory", "imaging", "procedure", "vital-signs"] | None = None
+    """The category of the results whose report names no known department (OBR-24)."""
     placeholder_names: tuple[str, ...] = ()
     """The family names that the sender gives to unidentified patients."""
     ignore: tuple[str, ...] = ()

@@ -125,6 +125,15 @@ class Index:
         select = "SELECT record FROM resource WHERE type = ? AND author = ? AND has IS NOT NULL"
         return [record for (record,) in rows.all(select, ("Patient", self._organization))]
 
+    def own_of_type(self, rows: Rows, patient: bytes, resource_type: str) -> list[bytes]:
+        """Returns the ids of this organization's undeleted records of one patient and type."""
+        found = rows.all(
+            "SELECT record FROM resource WHERE record BETWEEN ? AND ? AND type = ? AND author = ?"
+            " AND has IS NOT NULL",
+            (*records_of(patient), resource_type, self._organization),
+        )
+        return sorted(record for (record,) in found)
+
     def entry(self, rows: Rows, number: int) -> Entry:
         """Returns the search values of the searchable resource with the row id `number`."""
         return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))

@@ -1,0 +1,50 @@
+"""Recognizes "no known allergies" entries, and tells when a real allergy contradicts one."""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from client.bundle import objects_at
+from gateway.fhir.names import Resource
+from gateway.hl7v2.datatypes import coded
+
+_ANY: Final = "any"
+_DENIALS: Final = {
+    _ANY: r"716186003|160244002|nka|no (known )?(active )?allerg(y|ies)",
+    "medication": r"409137002|nk[dm]a|no known (drug|medication) allerg(y|ies)",
+    "food": r"429625007|nkfa|no known food allerg(y|ies)",
+    "environment": r"428607008|no known environmental allerg(y|ies)",
+}
+"""The SNOMED CT codes and the texts that deny each category of allergy."""
+
+
+def denied_category(allergy: Resource) -> str | None:
+    """Returns the category of allergies that the entry denies, or None for a real allergy."""
+    # The text decides, because it can qualify the code, as in "NKDA except penicillin".
+    names = [it.get("text") for _, it in objects_at(allergy, ("code",))]
+    names += [
+        it.get("display") or it.get("code") for _, it in objects_at(allergy, ("code.coding",))
+    ]
+    name = str(next(filter(None, names), "")).lower().replace("-", " ")
+    name = name.removesuffix("(situation)").strip(" .")
+    return next((it for it, pattern in _DENIALS.items() if re.fullmatch(pattern, name)), None)
+
+
+def is_active(allergy: Resource) -> bool:
+    statuses = objects_at(allergy, ("clinicalStatus.coding", "verificationStatus.coding"))
+    found = {str(each.get("code")) for _, each in statuses}
+    return "active" in found and "refuted" not in found
+
+
+def contradicted_categories(allergies: Iterable[Resource]) -> set[str]:
+    """Returns the values of `denied_category` that an active one of `allergies` may contradict."""
+    found: set[str] = set()
+    for each in allergies:
+        if is_active(each) and not denied_category(each):
+            categories = each.get("category")
+            found |= {_ANY, *(map(str, categories) if isinstance(categories, list) else _DENIALS)}
+    return found
+
+
+def ended(allergy: Resource) -> Resource:
+    return {**allergy, "clinicalStatus": coded("allergyintolerance-clinical", "inactive")}
