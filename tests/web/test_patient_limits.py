@@ -11,6 +11,8 @@ from tests.web.harness import Consortium, Devices
 from tests.web.patients import REQUEST, Patient, shows
 
 CRYPTOGRAPHY = re.compile(r"/lib/(hpke|notes)\.js|/post-quantum/")
+PADDING_BYTES = 16 * 1024
+"""What padding adds to the sample's records and note. Encrypted padding cannot be compressed."""
 WATCH = """window.view = {};
 new MutationObserver(() => {
     if (!document.querySelector("nav") || !document.querySelector(".answer")?.textContent) return;
@@ -35,13 +37,15 @@ def watched(devices: Devices, locale: str) -> Page:
 
 
 @pytest.mark.parametrize("name", ["home", "record", "accesses", "card"])
-def test_a_first_view_is_at_most_150_kib(patient: Patient, devices: Devices, name: str) -> None:
+def test_a_first_view_is_at_most_150_kib_plus_padding(
+    patient: Patient, devices: Devices, name: str
+) -> None:
     """Counts the compressed bodies of all responses, in the language with the longer texts."""
     page = watched(devices, "de-DE")
     page.goto(devices.url(patient.name, f"patient/{name}"))
     loaded(page)
     assert page.get_by_role("alert").count() == 0
-    assert 50 * 1024 < page.evaluate("view.bytes") <= 150 * 1024
+    assert 50 * 1024 < page.evaluate("view.bytes") <= 150 * 1024 + PADDING_BYTES
 
 
 def test_home_shows_its_first_sentence_before_cryptography_has_loaded(

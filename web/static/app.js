@@ -170,6 +170,7 @@ function Module({ path, isGuarded, ...props }) {
       Promise.all([
         import(`./${isOpen ? path : "account/confirm"}.js`),
         path.startsWith("account/") && loadPart("account"),
+        /^patient\/(appoint|erase|plan)$/.test(path) && loadPart("forms"),
       ]).catch((cause) => {
         throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
       }),
