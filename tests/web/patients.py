@@ -130,3 +130,16 @@ def compare(screen: Page, phone: Page) -> str:
     expect(screen.locator(".fingerprint")).to_have_text(shown)
     press(screen, "Yes, they are the same")
     return shown
+
+
+CACHED_SIZES = """async () => (await import("/app/lib/database.js"))
+    .stored("answers", (it) => it.getAll()).then((all) => all.map((each) => each.length))"""
+
+
+def own_device(patient: Patient, devices: Devices, page: str, **options: str) -> Page:
+    """Returns a device on which the patient's wallet is saved."""
+    consortium = patient.consortium
+    devices.guard(consortium.wallet(patient.name))
+    tab = devices.open(None, page, **options)
+    open_file(tab, consortium.path / "wallets" / f"{patient.name}.wallet", consortium.passphrase)
+    return tab

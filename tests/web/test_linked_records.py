@@ -1,21 +1,35 @@
 """A person with cards from two hospitals, from the join to its undoing."""
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from chain.genesis import TESTNET_PARAMETERS, Parameters
 from client.builder import ProxyScope
 from client.wallets.wallet import card, new_wallet, recipient
 from ledger.ids import emergency_summary
 from ledger.schema.identity_change import PatientJoin
 from ledger.schema.recovery import RecoveryOpen
 from tests.support.randomness import random_bytes
-from tests.web.checks import check
+from tests.web.checks import check, wait_until_cached
 from tests.web.harness import Consortium, Devices, wait
-from tests.web.patients import Patient, go, press, shows
+from tests.web.patients import CACHED_SIZES, Patient, go, own_device, press, shows
 from tests.web.staff import approve_change, open_emergency
+
+
+@pytest.fixture(scope="module")
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """A network with the production waiting period, which cannot end during a test."""
+    network = Consortium(tmp_path_factory.mktemp("linked") / "testnet")
+    with patch.dict(TESTNET_PARAMETERS, recovery_wait_ms=Parameters().recovery_wait_ms):
+        network.make()
+    network.up()
+    yield network
+    network.down()
 
 
 class Guest:
@@ -101,10 +115,14 @@ def test_two_cards_sign_and_the_first_covers_both_until_the_join_is_undone(
     (opened,) = guest.do(patient.name, "emergency", "list")["emergencies"]
     assert opened["patient"] == patient.id
 
-    phone.route(f"**/v1/patients/{guest.id}/**", lambda route: route.abort())
-    go(phone, "My record")
-    shows(phone, "amoxicillin", "Your record at Hospital B cannot be loaded")
-    phone.unroute_all()
+    uncached = devices.new()
+    uncached.route(f"**/v1/patients/{guest.id}/**", lambda route: route.abort())
+    uncached.goto(devices.url(patient.name, "patient/card"))
+    shows(uncached, "amoxicillin", "Your record at Hospital B cannot be loaded")
+    uncached = devices.new()
+    uncached.route("**/identity", lambda route: route.abort())
+    uncached.goto(devices.url(patient.name, "patient/card"))
+    shows(uncached, "amoxicillin", "If other hospitals have records of you")
 
     guest.do(guest.doctor, "patient", "separate", patient.id, "--other", guest.id)
     go(phone, "Home")
@@ -163,3 +181,36 @@ def test_commands_cover_a_joined_id_until_the_card_is_recovered(
     patient.do("identity", "complete", change.hex())
     shows(devices.open(proxy, "patient/permissions"), "Ask Hospital B to join the records again")
     assert guest.id not in str(patient.run_about(proxy, "record", "list"))
+
+
+def test_the_offline_card_includes_a_joined_id_until_the_join_is_undone(
+    consortium: Consortium, devices: Devices, tmp_path: Path
+) -> None:
+    def open_card_offline() -> None:
+        devices.proxy().is_down = True
+        phone.reload()
+        phone.get_by_label("Your passphrase").fill(consortium.passphrase)
+        phone.keyboard.press("Enter")
+        go(phone, "Emergency card")
+        shows(phone, "You are offline", "Can be life-threatening")
+
+    patient = Patient(consortium, devices)
+    guest = Guest(patient, tmp_path, "--no-demo-wallet")
+    guest.write("hospital-b", "Long history " * 4_000, "emergency-summary")
+    guest.do(patient.name, "identity", "complete", guest.change, "--yes")
+    phone = own_device(patient, devices, "patient/record", service_workers="allow")
+    shows(phone, "Sprained ankle")
+    wait_until_cached(phone)
+    open_card_offline()
+    shows(phone, "Hemophilia")
+    assert max(phone.evaluate(CACHED_SIZES)) > 50_000
+
+    undoing = guest.do(guest.doctor, "patient", "separate", patient.id, "--other", guest.id)
+    guest.do(guest.officer, "identity", "approve", undoing["change"])
+    wait(consortium.wait_for_agreement())
+    devices.proxy().is_down = False
+    go(phone, "Home")
+    shows(phone, "Hospital B undid")
+    assert max(phone.evaluate(CACHED_SIZES)) < 50_000
+    open_card_offline()
+    expect(phone.get_by_role("main")).not_to_contain_text("Hemophilia")

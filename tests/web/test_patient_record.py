@@ -18,7 +18,7 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 from tests.web.checks import check, loaded, wait_until_cached
 from tests.web.harness import Consortium, Devices
-from tests.web.patients import Patient, go, open_file, press, shows
+from tests.web.patients import CACHED_SIZES, Patient, go, own_device, press, shows
 
 KEY = new_category_key(CategoryName(b"o" * 16, b"c" * 16, b"a" * 16, 3), random_bytes)
 ID = content_id_of(KEY, "test", b"o" * 32, 2)
@@ -29,8 +29,6 @@ OPEN = """async ([sealed, id, key]) => {
     const {openContent} = await import("/app/lib/content.js");
     return openContent(fromHex(sealed), id, fromHex(key)).then(sha256).then(hex, (it) => it.code);
 }"""
-CACHED_SIZES = """async () => (await import("/app/lib/database.js"))
-    .stored("answers", (it) => it.getAll()).then((all) => all.map((each) => each.length))"""
 
 
 @pytest.fixture
@@ -185,15 +183,6 @@ def test_card_shows_only_the_summary_and_its_picture_scans(patient: Patient) -> 
     )
     own = card(patient.consortium.wallet(patient.name))
     assert scanned == {"patient": patient.id, "code": card_code(own.id, own.encryption_key)}
-
-
-def own_device(patient: Patient, devices: Devices, page: str, **options: str) -> Page:
-    """Returns a device on which the patient's wallet is saved."""
-    consortium = patient.consortium
-    devices.guard(consortium.wallet(patient.name))
-    tab = devices.open(None, page, **options)
-    open_file(tab, consortium.path / "wallets" / f"{patient.name}.wallet", consortium.passphrase)
-    return tab
 
 
 def test_unvisited_card_and_record_open_offline(patient: Patient, devices: Devices) -> None:

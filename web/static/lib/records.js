@@ -97,7 +97,15 @@ export class RecordReader {
     this.session = session;
     this.patient = patient;
     this.isSelf = patient === session.wallet.principal;
-    this.options = { offline: this.isSelf };
+    this.options = { offline: basis === "patient" };
+  }
+
+  /**
+   * Keeps only the emergency summary of a linked ID readable offline, because links can be undone.
+   * @param {{category: string}} content @returns {Promise<Options>}
+   */
+  async #optionsFor({ category }) {
+    return this.isSelf || category === (await emergencySummary(this.patient)) ? this.options : {};
   }
 
   /** @param {string[]} categories Empty means all. @returns {Promise<Listed[]>} */
@@ -130,7 +138,8 @@ export class RecordReader {
   /** @param {Listed} listed */
   async #attachment({ id, attachment, record: { content, version } }) {
     const of = `record=${id}&version=${version}`;
-    if (!attachment) return this.session.attachment(content.ciphertext, of, this.options);
+    if (!attachment)
+      return this.session.attachment(content.ciphertext, of, await this.#optionsFor(content));
     const raw = fromBase64url(attachment);
     if (!(await isHashOf(content.ciphertext, raw))) throw new Problem("content.tampered");
     return raw;
@@ -204,8 +213,8 @@ export class RecordReader {
   }
 
   /** Returns the key, or null if it is not sealed to this reader. @param {CategoryName} name */
-  #ifSealed(name) {
-    return openCategoryKey(this.session, name, this.options).catch((error) => {
+  async #ifSealed(name) {
+    return openCategoryKey(this.session, name, await this.#optionsFor(name)).catch((error) => {
       if (!isLocked(error)) throw error;
       return null;
     });

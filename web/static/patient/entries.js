@@ -41,7 +41,7 @@ function readerOf(patient, id) {
 export async function wholeRecordOf(patient) {
   if (!patient.may("read")) return [];
   const all = await patient.gather((id) => readerOf(patient, id).list(patient.categories));
-  if (await forgetErased(patient, all)) await keepForOffline(patient);
+  await forgetErased(patient, all);
   return all.filter((each) => each.record.content && !each.erased);
 }
 
@@ -98,31 +98,41 @@ export async function summaryOf(patient) {
 }
 
 /**
- * Caches the entry list, its keys and the emergency card for offline use. Linked IDs are left out,
- * because a link can be undone.
+ * Caches the entry list, its keys and the emergency card for offline use.
  * @param {Patient} patient
  */
 export async function keepForOffline({ session, id }) {
   const patient = new Patient(session, id);
   await patient.loadLinks();
-  patient.links = [];
-  await entriesOf(patient);
+  await entriesOf(patient, (each) => each.id.startsWith(id));
   const summary = await summaryOf(patient);
   await Promise.allSettled(summary.map((entry) => openEntry(patient, entry)));
 }
 
 /**
- * Deletes this device's cached copies after an erasure. Returns whether it deleted any.
+ * Replaces this device's cached copies, and records under `name` the `state` that they reflect.
+ * @param {Patient} patient @param {string} name @param {string} state
+ */
+export async function renewCache(patient, name, state) {
+  await clearCache(patient.id);
+  localStorage.setItem(name, state);
+  readers.clear(); // A reader that remembers a key would not cache it again.
+  await patient.session.start(); // recaches the data that sign-in needs
+  await keepForOffline(patient);
+}
+
+/**
+ * Deletes this device's cached copies after an erasure.
  * @param {Patient} patient @param {Listed[]} all
  */
-async function forgetErased({ session, id, appointment }, all) {
-  const count = all.filter((each) => each.erased && each.id.startsWith(id)).length;
-  const name = `erased ${id}`;
-  if (appointment || !session.store || count === Number(localStorage.getItem(name))) return false;
-  await clearCache(id);
-  localStorage.setItem(name, String(count));
-  await session.start(); // recaches the data that sign-in needs
-  return true;
+async function forgetErased(patient, all) {
+  if (patient.appointment || !patient.session.store) return;
+  for (const { id } of [patient, ...patient.governed]) {
+    const count = all.filter((each) => each.erased && each.id.startsWith(id)).length;
+    const name = `erased ${await patient.concealed(id)}`;
+    if (count !== Number(localStorage.getItem(name)))
+      await renewCache(patient, name, String(count));
+  }
 }
 
 /**

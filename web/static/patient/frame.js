@@ -49,7 +49,10 @@ export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
       const isShown = patient && (!permission || patient.sees(permission));
       await patient?.loadLinks();
       const data = isShown ? await load(patient) : undefined;
-      const notices = patient?.links?.length ? await (await linksModule()).noticesOf(patient) : [];
+      const notices =
+        patient && patient.links?.length !== 0
+          ? await (await linksModule()).noticesOf(patient)
+          : [];
       return { patients, patient, data, notices };
     }, [session, chosen]);
     const { patients = [], patient, data, notices } = loading.data ?? {};

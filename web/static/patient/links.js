@@ -50,5 +50,7 @@ export async function noticesOf({ links, session }) {
     .map(({ status, organization, others_ms }) =>
       t(`links.${status}`, { who: session.nameOf(organization), due: dateTime(others_ms ?? 0) }),
     );
-  return [...new Set(texts)].map((text) => html`<p class="notice warning">${text}</p>`);
+  return [...new Set(texts ?? [t("links.unknown")])].map(
+    (text) => html`<p class="notice warning">${text}</p>`,
+  );
 }

@@ -1,5 +1,7 @@
 /** The patient whose data is shown: the signed-in user or a person they act for. */
 
+import { hex, utf8 } from "../lib/bytes.js";
+import { hmac } from "../lib/crypto.js";
 import { loadPart } from "../lib/i18n.js";
 import { isUnreachable } from "../lib/node.js";
 import { unreachable } from "../lib/problems.js";
@@ -41,6 +43,17 @@ export class Patient {
     } catch (error) {
       if (!offline || !isUnreachable(error)) throw error;
     }
+    if (!offline || !this.session.store || !this.links) return;
+    // The offline copies must follow a new link, and must not outlast an undone one.
+    const ids = this.governed.map(({ id }) => id).join();
+    const [name, state] = [`linked ${this.id}`, ids && (await this.concealed(ids))];
+    if (state !== (localStorage.getItem(name) ?? ""))
+      await (await entriesModule()).renewCache(this, name, state);
+  }
+
+  /** Hides IDs for local storage, since they reveal who treats the patient. @param {string} ids */
+  async concealed(ids) {
+    return hex(await hmac(this.session.wallet.signingSeed, utf8(`medlock kept ids ${ids}`)));
   }
 
   /** The other IDs that this one governs. */
