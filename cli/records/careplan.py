@@ -126,7 +126,10 @@ async def show(session: Session, plan: bytes) -> None:
         responded="answered_ms",
         note="note",
     )
-    shown = "this wallet cannot read the plan's content"
+    shown = (
+        "this wallet cannot read the plan's content, or other records were written between the "
+        "content and the proposal; search for the patient's CarePlan with the FHIR API"
+    )
     if content is not None:
         shown = json.dumps(found["document"], ensure_ascii=False, indent=2)
     head = f"care plan of {latest.organization}, version {latest.version}"

@@ -444,6 +444,18 @@ class AuditedReader:
         with contents.reading():
             return await self._chain.in_thread(lambda: finish(granted))
 
+    def count_fitting(self, entries: Sequence[RecordEntry | None]) -> int:
+        """Returns how many of the first `entries` fit into one read. A record that is missing or
+        fits into no read takes no room. Blocking."""
+        remaining = WHOLE_BYTES_MAX
+        for count, entry in enumerate(entries):
+            size = self._chain.content_size(entry) if entry else 0
+            if size <= WHOLE_BYTES_MAX:
+                remaining -= size
+            if remaining < 0:
+                return count
+        return len(entries)
+
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]
     ) -> list[ReadPlan | ReadError]:

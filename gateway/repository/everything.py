@@ -144,10 +144,12 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
         try:
             only = await context.in_search_thread(partial(needed, each))
             outcomes = await reader.open_groups(context.requester, each, only, covering)
-            opened += context.omitted.keep_opened(outcomes.items()).values()
-            if only is not None:  # One read has a size limit, but later pages need every record.
-                rest = [it for it, outcome in outcomes.items() if isinstance(outcome, TooLarge)]
-                await open_and_index(context, rest)
+            rest = {it for it, outcome in outcomes.items() if isinstance(outcome, TooLarge)}
+            fitting = ((it, outcome) for it, outcome in outcomes.items() if it not in rest)
+            opened += context.omitted.keep_opened(fitting).values()
+            if rest:  # One read has a size limit, but later pages need every record in the index.
+                missing = await context.in_search_thread(partial(context.missing, each))
+                await open_and_index(context, [it for it in missing if it in rest])
         except Unknown:
             raise unknown() from None
         except (Denied, Erased) as error:
@@ -169,7 +171,12 @@ def _records(
         )
         wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
         is_whole = all(map(view.permissions.covers_whole_record, owners))
-        return view.compartment(wanted, parameters.count, position), is_whole
+        found = view.compartment(wanted, parameters.count, position)
+        entries = [queries.record(view.state, each) for each in found.matches]
+        count = context.store.reader.count_fitting(entries)
+        if count < len(entries):
+            found = view.compartment(wanted, count, position)
+        return found, is_whole
 
 
 def _outside(context: Context, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:

@@ -455,7 +455,7 @@ def _check_bounded(candidates: Sequence[object]) -> None:
             f"the search would examine more than {LEDGER_SCAN_MAX} resources",
             "http.patient",
             code="too-costly",
-            fix="add the patient parameter or, for AuditEvent, a shorter date range",
+            fix="name a patient, a target for Provenance, or a shorter date range for AuditEvent",
         )
 
 

@@ -173,6 +173,15 @@ def _ignored(query: Query) -> Iterable[Issue]:
 
 
 def _truncated(page: Page) -> Iterable[Issue]:
+    if page.found.partly_indexed:
+        yield Issue(
+            "incomplete",
+            "search.partly_indexed",
+            "the result may be wrong or incomplete because a resource has too many values to index",
+            ("http.query",),
+            "search by patient alone, then filter the resources or read their references by id",
+            "warning",
+        )
     if page.found.truncated:
         yield Issue(
             "too-costly",

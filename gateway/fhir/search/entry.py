@@ -10,7 +10,7 @@ import msgspec
 
 from chain.codec import Codec, Record
 
-ENTRY_BYTES_MAX: Final = 131_072
+ENTRY_BYTES_MAX: Final = 524_288
 
 Token: TypeAlias = tuple[str, str]
 """An indexed code or identifier: (system, case-folded code or exact value). The system is

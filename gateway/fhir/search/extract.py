@@ -47,7 +47,9 @@ _Names = tuple[str, ...]
 
 VALUES_MAX: Final = 256
 """The maximum number of values of one data type that are indexed per search parameter of a
-resource. The rest are dropped."""
+resource. A search that needs the rest has a warning."""
+REFERENCES_FACTOR: Final = 8
+"""How many times more references are indexed, because a report can list a whole transaction."""
 CODE_CHARACTERS_MAX: Final = 512
 REMEMBERED_MAX: Final = 1_024
 """The maximum number of results of one kind that are kept for reuse while a batch is indexed."""
@@ -177,7 +179,7 @@ class _Extraction:
             dict(sorted(self.quantities.items())),
             tuple(sorted(self.bare)),
             tuple(sorted(self.cut)),
-            referenced_records(resource)[: self.values_max],
+            referenced_records(resource)[: self.values_max * REFERENCES_FACTOR],
         )
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
@@ -246,8 +248,7 @@ class _Extraction:
         self, kept: dict[str, tuple[_T, ...]], parameter: Parameter, found: Iterable[_T]
     ) -> bool:
         distinct = tuple(dict.fromkeys(found))
-        # A Provenance can have every entry of a full transaction as its target.
-        values_max = self.values_max * (4 if parameter.name == "target" else 1)
+        values_max = self.values_max * (REFERENCES_FACTOR if parameter.kind == "reference" else 1)
         if len(distinct) > values_max:
             distinct = distinct[:values_max]
             if parameter.name not in self.cut:

@@ -61,7 +61,8 @@ class Position(NamedTuple):
 class SearchResult:
     """One page of records. `total` counts all visible matches, or is None if they were not counted.
     `truncated` means that there were too many included resources to return, and `changed` that the
-    pages may lack a match, because of a change since the first page."""
+    pages may lack a match, because of a change since the first page. `partly_indexed` means that
+    the result may depend on values of a resource that has too many to index."""
 
     matches: tuple[bytes, ...]
     total: int | None
@@ -69,6 +70,7 @@ class SearchResult:
     truncated: bool = False
     next: Position | None = None
     changed: bool = False
+    partly_indexed: bool = False
 
     @property
     def at_least(self) -> int:

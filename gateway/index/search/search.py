@@ -8,7 +8,15 @@ from typing import Final, NamedTuple
 
 from gateway.database import Rows
 from gateway.database.sqlite import in_memory
-from gateway.fhir.search.criteria import Chain, Criterion, Filter, Has, Include, by_number
+from gateway.fhir.search.criteria import (
+    Chain,
+    Criterion,
+    Filter,
+    Has,
+    Include,
+    by_number,
+    parameters,
+)
 from gateway.fhir.search.index import (
     INCLUDED_MAX,
     History,
@@ -17,7 +25,7 @@ from gateway.fhir.search.index import (
     SearchResult,
     Version,
 )
-from gateway.fhir.search.parameters import TYPES, parameters_of
+from gateway.fhir.search.parameters import TYPES, Parameter, parameters_of
 from gateway.fhir.search.query import Query
 from gateway.index.search.conditions import Conditions, leads_to
 from gateway.index.search.index import Index
@@ -85,8 +93,9 @@ class Search:
         """Returns the page of results after `position`, or the first page if None."""
         sql = self._statements()
         matches = Matches(sql, query, position)
+        is_cut = self._needs_cut_values(query)
         if query.summary == "count":
-            return SearchResult((), sql.count(matches.select))
+            return SearchResult((), sql.count(matches.select), partly_indexed=is_cut)
         numbers = matches.page(query.count + 1)
         page, following = _resources(sql, numbers[: query.count]), None
         counted, checksum = len(page), 0
@@ -109,7 +118,38 @@ class Search:
         total = counted if is_whole else _total(sql, matches, query, counted)
         included, truncated = _included(self._statements(), page, query.includes, query.revincludes)
         records = tuple(each.record for each in page)
-        return SearchResult(records, total, included, truncated, following, changed)
+        return SearchResult(records, total, included, truncated, following, changed, is_cut)
+
+    def _needs_cut_values(self, query: Query) -> bool:
+        """Returns whether a visible resource has unindexed values that `query` may depend on."""
+        sql = self._statements()
+        # A resource that is reached through a reference counts even if it is not a match.
+        linked = {key for kind, it in _links(query.criteria) for key in _cut_keys(sql, kind, it)}
+        direct: set[int] = set()
+        for include in (*query.includes, *query.revincludes):
+            is_linked = include.iterate or include in query.revincludes
+            keys = (sql.keys.cut(kind, each.name) for kind, each in _followed(include))
+            (linked if is_linked else direct).update(keys)
+
+        def is_any_cut(keys: set[int], condition: str = "1 = 1") -> bool:
+            wanted = f"{one_of('c.key', keys)} AND {sql.permits('c')} AND {condition}"
+            return bool(keys and sql.all(f"SELECT 1 FROM terms c WHERE {wanted} LIMIT 1"))
+
+        for kind in query.types or (query.type,):
+            needed = [(each, _cut_keys(sql, kind, each)) for each in query.criteria]
+            linked.update(*(keys for each, keys in needed if isinstance(each, Has)))
+            own = direct.union(*(keys for _, keys in needed))
+            # Such resources are rare, so look for one before building the conditions.
+            if is_any_cut(own):
+                conditions = Conditions(sql)
+                may_match = all_of(
+                    exists("terms o", f"{one_of('o.key', keys)} AND o.id = c.id")
+                    + f" OR {conditions.condition_for(kind, each, 'c.id')}"
+                    for each, keys in needed
+                )
+                if is_any_cut(own, may_match):
+                    return True
+        return is_any_cut(linked)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
         """Returns the stamp for the next page token, normally the latest one. If the matches have
@@ -283,6 +323,15 @@ def _links(criteria: Iterable[Criterion]) -> Iterator[tuple[str, Criterion]]:
             yield from _links(inner for _, inner in branches)
 
 
+def _cut_keys(sql: Statements, resource_type: str, criterion: Criterion) -> set[int]:
+    """Returns the index hashes of the resources with unindexed values that `criterion` reads."""
+    return {
+        sql.keys.cut(kind, name.partition("$")[0])  # Undoes `qualified`, as in `:of-type`.
+        for kind, each in parameters(criterion, resource_type)
+        for name in (each.name, *(part for pair in each.pairs for part in pair.names))
+    }
+
+
 def _any_stamped(
     sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
 ) -> bool:
@@ -417,10 +466,17 @@ def _parameters(sql: Statements, include: Include, target: str) -> dict[Link, tu
     resource type `target` (`""` for any)."""
     return {
         sql.keys.link(source, each.name): (target,) if target else each.targets
-        for source in ((include.source,) if include.source else sorted(TYPES))
-        for each in ([include.parameter] if include.parameter else parameters_of(source).values())
-        if each.kind == "reference" and (not target or leads_to(each, target))
+        for source, each in _followed(include)
+        if not target or leads_to(each, target)
     }
+
+
+def _followed(include: Include) -> Iterator[tuple[str, Parameter]]:
+    """Yields (resource type, parameter) for each reference parameter that `include` follows."""
+    for source in (include.source,) if include.source else sorted(TYPES):
+        for each in [include.parameter] if include.parameter else parameters_of(source).values():
+            if each.kind == "reference":
+                yield source, each
 
 
 def _ranked(number: str, tables: str, leads: Sequence[str], condition: str) -> str:

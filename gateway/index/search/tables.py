@@ -168,6 +168,10 @@ class Keys:
         """Returns the hash that identifies a search parameter in the index's `param` column."""
         return self._hash("parameter", resource_type, name)
 
+    def cut(self, resource_type: str, name: str) -> int:
+        """Returns the index hash that lists the resources with unindexed values for `name`."""
+        return self._hash("cut", resource_type, name)
+
     def link(self, resource_type: str, name: str) -> Link:
         """Returns where the index stores the values of the reference search parameter `name`."""
         family = FAMILIES.get((resource_type, name), [name])
@@ -308,6 +312,7 @@ class RowBuilder:
                 terms -= self._codes(entry.type, name, repeated)
         for name, strings in entry.strings.items():
             terms |= {(keys.value(entry.type, name, each), 0) for each in strings}
+        terms |= {(keys.cut(entry.type, name), 0) for name in entry.cut}
         return terms | {(keys.target(each), 0) for each in entry.targets}
 
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from gateway.database import Database
-from gateway.fhir.search.extract import VALUES_MAX
+from gateway.fhir.search.extract import REFERENCES_FACTOR, VALUES_MAX
 from tests.gateway.fhir.index.archive import HOSPITAL_A, NOW_MS, Archive
 
 
@@ -50,7 +50,7 @@ def test_each_parameter_is_truncated_separately(archive: Archive) -> None:
     archive.put("panel", "Observation", component=parts, **measured("x"))
     assert archive.found("Observation", f"component-code={VALUES_MAX - 1}")
     assert not archive.found("Observation", f"combo-code={VALUES_MAX - 1}")
-    devices = [{"reference": f"Device/{each}"} for each in range(VALUES_MAX)]
+    devices = [{"reference": f"Device/{each}"} for each in range(REFERENCES_FACTOR * VALUES_MAX)]
     archive.put("account", "Account", subject=[*devices, {"reference": "Patient/last"}])
     assert archive.found("Account", "patient=Patient/last")
     assert not archive.found("Account", "subject=Patient/last")

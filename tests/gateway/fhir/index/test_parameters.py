@@ -177,7 +177,8 @@ def test_entry_fits_the_size_limit_for_any_resource() -> None:
     }
     many = {"coding": [{"code": f"{each}"} for each in range(2_000)]}
     for members in (
-        dict.fromkeys(names, one),
+        dict.fromkeys(names, one)
+        | {"category": [concept(wide[each:], wide[each:]) for each in range(200)]},
         {"component": [{"code": many, "valueCodeableConcept": many}]},
     ):
         raw = ENTRY.encode(extract(value({"resourceType": "Observation"} | members)))
