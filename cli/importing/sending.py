@@ -7,7 +7,6 @@ while the first attempt is still waiting for a quorum.
 
 import asyncio
 import hmac
-import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from http import HTTPStatus
@@ -40,17 +39,13 @@ _MAY_PASS: Final = frozenset(
     {"reference.unknown", "reference.in_use", "reference.not_identifying", "condition.none"}
 )
 """The error codes that may no longer apply once another resource is written or deleted."""
+_UNRESOLVED: Final = ("reference.unknown", "condition.none", "bundle.unresolved_reference")
+_INVALID_REFERENCE: Final = ("fhir.wrong_reference", "fhir.wrong_target")
 _KNOWN: Final = "patient.other_id"
 _ENTRY: Final = re.compile(r"Bundle\.entry\[(\d+)\](?:\.resource)?\.?(.*)")
 _NEXT_OWNERS: Final = """
 SELECT owner, count(*), sum(sealed_size(size)), max(type = 'Patient') FROM resource
     WHERE state = 'new' AND owner > ? GROUP BY owner ORDER BY owner LIMIT ?
-"""
-# A visit is worth storing without its place, so references to the place keep only their display.
-# The organization's own resources would publish that display, so they have to fail instead.
-_OMIT: Final = """
-UPDATE resource SET size = 0 WHERE name = ?1 AND NOT EXISTS
-    (SELECT 1 FROM link JOIN resource s ON s.name = source WHERE target = ?1 AND s.owner = '')
 """
 Cycles = list[list[Row]]
 """Groups of resources that must be written together. Each comes after the groups it refers to."""
@@ -73,6 +68,8 @@ class Sender:
     ) -> None:
         self._spool, self._transport, self._secret = spool, transport, secret
         self._journal, self._advance = journal, advance
+        self._may_wait = True
+        """Whether a resource that fails now can be tried again in a later pass."""
         self._erased: dict[str, Row] = {}
         """The erased Patients, by name, for whom a later transaction may still have new care."""
 
@@ -82,6 +79,7 @@ class Sender:
         while key := self._journal.read(KEY_BYTES):
             spool.run("REPLACE INTO committed VALUES (?)", key)
         for state in ("new", "deleted"):
+            self._may_wait = True
             spool.run("UPDATE resource SET state = 'new' WHERE state = ?", state)
             await self._by_owner()
             # One patient's resource may wait for another's, or several may wait for each other.
@@ -92,12 +90,10 @@ class Sender:
                 if before == spool.count("state = 'waiting'"):
                     spool.run("UPDATE resource SET state = 'new' WHERE state = 'waiting'")
                     await self._send_all([None])
-            select = "SELECT name, place, problem FROM resource WHERE state = 'waiting' LIMIT 1"
-            while found := spool.run(select):
-                ((name, place, problem),) = found
-                spool.move(name, "waiting", "done")
-                spool.reject(place, InvalidMessage(*json.loads(problem)))
-                self._advance()
+            # Targets come first, so their referrers can do without those that are rejected now.
+            self._may_wait = False
+            spool.run("UPDATE resource SET state = 'new' WHERE state = 'waiting'")
+            await self._send_all([None])
 
     async def _by_owner(self) -> None:
         await self._send_all([ORGANIZATION])
@@ -151,6 +147,7 @@ class Sender:
         while rows := self._spool.queued([*chain.from_iterable(cycles)]):
             issues = await self._commit(rows, known)
             rows += [each for each in rows if each.name in known]
+            issues = [each for each in issues if not self._leave_unresolved(each, rows)]
             places = [_ENTRY.match(each["expression"][0]) for each in issues]
             parts = [list(it) for _, it in groupby(cycles, lambda cycle: cycle[0].owner)]
             if len(parts) == 1 and not all(places):  # Halve it to find the cause or to fit.
@@ -174,7 +171,20 @@ class Sender:
                     return
                 field = place[2] if place and place[2] else ""
                 cycle = next(each for each in cycles if row in each)
+                if place and not (self._may_wait and code in _MAY_PASS):
+                    cycle = self._spool.with_adopted(row)  # The others can do without it.
                 self._fail(row, cycle, InvalidMessage(code, field, issue["details"]["text"]))
+
+    def _leave_unresolved(self, issue: Any, rows: list[Row]) -> bool:
+        """Gives up the reference that `issue` is about, if there is one and its resource among
+        `rows` can do without it. Returns whether it did."""
+        code, place = _code(issue), _ENTRY.match(issue["expression"][0])
+        if not place or code not in (*_UNRESOLVED, *_INVALID_REFERENCE):
+            return False
+        row, is_invalid = rows[int(place[1])], code in _INVALID_REFERENCE
+        return self._spool.leave_unresolved(
+            row, place[2], is_invalid=is_invalid, may_wait=self._may_wait
+        )
 
     async def _commit(self, rows: list[Row], known: set[str]) -> list[Any]:
         """Posts `rows` as one FHIR transaction, and returns the issues if the gateway rejects it.
@@ -225,8 +235,6 @@ class Sender:
         if code == "resource.unknown" and not row.size:
             self._finish(row, "deleted")
             return
-        if code == "record.not_public" and row.type in {"Location", "Slot"}:
-            self._spool.run(_OMIT, row.name)
         rows = [row] if is_erased else cycle
         failed: Iterator[tuple[Row, InvalidMessage]] = ((each, problem) for each in rows)
         if any(each.name == row.owner for each in rows):
@@ -236,10 +244,9 @@ class Sender:
         for each, error in failed:
             if is_erased:
                 self._leave_out(each)
-            elif code in _MAY_PASS:
-                stored = json.dumps((error.code, error.field, error.cause))
-                self._spool.move(each.name, "queued", "waiting", stored)
-            elif self._spool.move(each.name, "queued", "done"):
+            elif self._may_wait and code in _MAY_PASS:
+                self._spool.move(each.name, "queued", "waiting")
+            elif self._spool.move(each.name, "queued", "rejected"):
                 self._spool.reject(each.place, error)
                 self._advance()
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 import apsw
 
@@ -26,9 +26,9 @@ from client.fhir_json import Number, Value, compact
 from gateway.fhir.bundles import Resource
 from gateway.fhir.definitions import resource_definition
 from gateway.fhir.demographics import contradictions, demographics_of
-from gateway.fhir.identity import ID, IMPORT_ID_DIGITS, to_record
+from gateway.fhir.identity import IMPORT_ID_DIGITS, to_record
 from gateway.fhir.meta import is_ledgers, with_meta
-from gateway.fhir.names import CATEGORY
+from gateway.fhir.names import CATEGORY, IMPORTED
 from gateway.fhir.ownership import (
     PRIVATE,
     PUBLIC,
@@ -40,7 +40,8 @@ from gateway.fhir.ownership import (
     mentions,
     subjects,
 )
-from gateway.fhir.references import relative, type_of
+from gateway.fhir.references import conditional, type_of
+from gateway.fhir.rewriting import rewrite
 from gateway.fhir.supported import SUPPORTED
 
 ORGANIZATION: Final = ""
@@ -51,14 +52,15 @@ Report = Callable[[str, InvalidMessage], None]
 _DECODER: Final = json.JSONDecoder(parse_float=Number, parse_int=Number)
 
 # A resource's `name` is `Type/id` at the gateway. Its `state` goes from `new` through `queued` to
-# `done`, or to `waiting` with a `problem` that other resources may solve. One that is skipped,
-# deleted or erased has the `size` 0. A `link` is a reference, and an `alias` is another name.
+# `done` or `rejected`, or to `waiting` if other resources may solve its problem. One that is
+# skipped, deleted or erased has the `size` 0. A `link` is a reference, which `is_missing` once the
+# import has given up on its target. An `alias` is another name.
 _SCHEMA: Final = """
 CREATE TABLE resource (name TEXT UNIQUE, type, place, state, owner, is_shareable, is_adoptable,
-    stored, problem, size);
+    stored, unresolved, size);
 CREATE INDEX resource_state ON resource (state, owner);
 CREATE TABLE body (name TEXT PRIMARY KEY, json);
-CREATE TABLE link (source TEXT, text TEXT, scope TEXT, target TEXT, is_subject,
+CREATE TABLE link (source TEXT, text TEXT, scope TEXT, target TEXT, is_subject, is_missing,
     PRIMARY KEY (source, text)) WITHOUT ROWID;
 CREATE INDEX link_target ON link (target);
 CREATE TABLE alias (scope TEXT, text TEXT, name TEXT, PRIMARY KEY (scope, text)) WITHOUT ROWID;
@@ -67,7 +69,7 @@ CREATE TABLE reused (name PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE committed (key PRIMARY KEY) WITHOUT ROWID;
 """
 _PUT: Final = """
-REPLACE INTO resource VALUES (?, ?, ?, ?, ?, ?, ?, NULL, NULL, ?);
+REPLACE INTO resource VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0, ?);
 REPLACE INTO body VALUES (?, ?);
 DELETE FROM link WHERE source = ?"""
 _RESOLVE: Final = """
@@ -87,7 +89,7 @@ _REFERRERS: Final = "FROM link JOIN resource s ON s.name = source WHERE target =
 # own resources refer to is no patient's.
 _FOLLOW_REFERRERS: Final = f"""
 INSERT OR IGNORE INTO link SELECT name, '', '', (SELECT source {_REFERRERS} AND s.owner NOT NULL
-        ORDER BY s.type = 'Provenance', s.rowid LIMIT 1), 0
+        ORDER BY s.type = 'Provenance', s.rowid LIMIT 1), 0, 0
     FROM resource r WHERE owner IS NULL AND is_adoptable
     AND (SELECT min(s.owner) = max(s.owner) {_REFERRERS})
     AND NOT (type = 'Location'
@@ -100,8 +102,17 @@ _TARGETS: Final = f"""
 {_ROWS} WHERE name IN (SELECT target FROM link WHERE source = ?) AND +owner = coalesce(?, owner)
 """
 _LINKS: Final = """
-SELECT text, coalesce(stored, target), size FROM link LEFT JOIN resource ON name = target
-    WHERE source = ?
+SELECT text, coalesce(stored, target), size, is_missing
+    FROM link LEFT JOIN resource ON name = target WHERE source = ?
+"""
+_LINK: Final = """
+SELECT target, is_subject, state, is_adoptable FROM link LEFT JOIN resource ON name = target
+    WHERE source = ? AND text = ?
+"""
+_WITH_ADOPTED: Final = f"""
+WITH RECURSIVE family (member) AS
+    (SELECT ? UNION SELECT source FROM link JOIN family ON target = member WHERE text = '')
+{_ROWS} WHERE name IN family
 """
 _USERS: Final = """
 SELECT min(owner), max(owner) FROM link JOIN resource ON name = source
@@ -117,6 +128,9 @@ _COUNT_UNNAMED: Final = """
 INSERT INTO unnamed VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count
 """
 _BINARY: Final = re.compile(r"\Aurn:uuid:|\bBinary/")
+_RELATIVE: Final = re.compile(r"([A-Z][A-Za-z]{1,63})/(.+?)(?:/_history/[^/]+)?")
+"""Matches `Type/id` with any id, because some servers issue ids that FHIR does not allow."""
+_NEVER_PRIVATE: Final = ("Endpoint", "Organization", "Practitioner", "PractitionerRole")
 
 
 class Row(NamedTuple):
@@ -157,6 +171,11 @@ class Spool:
     def count(self, condition: str) -> int:
         return int(self.run(f"SELECT count(*) FROM resource WHERE {condition}")[0][0])
 
+    def unresolved(self) -> int:
+        """Returns the number of references that were stored without their target."""
+        select = "SELECT total(unresolved) FROM resource WHERE state = 'done' AND size"
+        return int(self.run(select)[0][0])
+
     def reject(self, place: str, problem: InvalidMessage) -> None:
         self.counts["rejected"] += 1
         self._report(place, problem)
@@ -181,7 +200,7 @@ class Spool:
         self.run("UPDATE resource SET owner = iif(is_shareable, '', name) WHERE owner IS NULL")
         for (name,) in self._db.execute("SELECT name FROM reused"):
             for each in self.of_owner(name):
-                self.move(each.name, "queued", "done")
+                self.move(each.name, "queued", "rejected")
                 cause = "different people have the Patient's id"
                 self.reject(each.place, InvalidMessage("import.reused_id", cause=cause))
 
@@ -189,13 +208,17 @@ class Spool:
         digest = sha256(ascii((self._source, kind, key)).encode()).hexdigest()
         return f"{kind}/{digest[:IMPORT_ID_DIGITS]}"
 
+    def _name_in(self, reference: str) -> str | None:
+        found = _RELATIVE.fullmatch(reference)
+        return self._name(found[1], found[2]) if found else None
+
     def _add(self, item: Item) -> None:
         match item.entry:
             case InvalidMessage():
                 raise item.entry
-            case {"request": {"method": "DELETE", "url": str(url)}} if found := relative(url):
-                state = "deleted" if found[0] in SUPPORTED else "done"
-                self._put(self._name(*found[:2]), item.place, state, None)
+            case {"request": {"method": "DELETE", "url": str(url)}} if gone := self._name_in(url):
+                state = "deleted" if type_of(gone) in SUPPORTED else "done"
+                self._put(gone, item.place, state, None)
             case {"request": {"method": method}} if method not in ("POST", "PUT"):
                 cause = "expected POST, PUT, or DELETE with an id"
                 raise InvalidMessage("bundle.unsupported_method", "", cause)
@@ -238,7 +261,7 @@ class Spool:
         is_local = method == "POST" or (method is None and str(url).startswith("urn:"))
         if (
             isinstance(fhir_id, str)
-            and ID.match(fhir_id)
+            and fhir_id
             and (not is_local or str(url).endswith((f":{fhir_id}", f"/{fhir_id}")))
         ):
             name = self._name(kind, fhir_id)
@@ -250,7 +273,7 @@ class Spool:
         elif kind not in SUPPORTED:  # Such as the OperationOutcomes in an export's `error` files.
             name = self._name(kind, "")
         else:
-            raise InvalidMessage("import.no_id", "", "a resource in NDJSON needs a valid id")
+            raise InvalidMessage("import.no_id", "", "a resource in NDJSON needs an id")
         aliases = [(item.scope, str(it)) for it in (url, f"{kind}/{fhir_id}") if it and item.scope]
         if kind == "Patient" and to_record(str(fhir_id)):  # Medlock exports use pseudonyms too.
             aliases.append(("", f"Patient/{str(fhir_id)[:32]}"))
@@ -273,9 +296,8 @@ class Spool:
     def _link(self, name: str, scope: str | None, resource: Resource) -> None:
         about = set(_subjects(resource))
         for text in about | {str(holder[key]) for holder, key in _pointers(resource)}:
-            target = self._name(*found[:2]) if (found := relative(text)) else None
-            row = (name, _plain(text), scope, target, text in about)
-            self.run("INSERT OR IGNORE INTO link VALUES (?, ?, ?, ?, ?)", *row)
+            row = (name, _plain(text), scope, self._name_in(text), text in about)
+            self.run("INSERT OR IGNORE INTO link VALUES (?, ?, ?, ?, ?, 0)", *row)
 
     def ordered(self, owner: str | None) -> Iterator[list[Row]]:
         """Yields the unsent resources of `owner` (None for all) in lists, and marks them as queued.
@@ -308,11 +330,11 @@ class Spool:
                 path.append((len(stack), [Row(*it) for it in self.run(_TARGETS, row.name, owner)]))
                 stack.append(row)
 
-    def move(self, name: str, before: str, after: str, problem: str | None = None) -> bool:
+    def move(self, name: str, before: str, after: str) -> bool:
         """Changes the import state of the resource `name`, such as from `new` to `queued`. Returns
-        False if its state is not `before`. `problem` is an error, as JSON, to store with it."""
-        update = "UPDATE resource SET state = ?, problem = ? WHERE name = ? AND +state = ?"
-        return bool(self.run(f"{update} RETURNING 1", after, problem, name, before))
+        False if its state is not `before`."""
+        update = "UPDATE resource SET state = ? WHERE name = ? AND +state = ?"
+        return bool(self.run(f"{update} RETURNING 1", after, name, before))
 
     def queued(self, rows: Sequence[Row]) -> list[Row]:
         """Returns those `rows` that are still waiting to be sent."""
@@ -329,21 +351,77 @@ class Spool:
             self.move(found[0][0], "new", "queued")
             yield Row(*found[0])
 
+    def with_adopted(self, row: Row) -> list[Row]:
+        """Returns `row` and the resources that have a patient only because it refers to them."""
+        return [Row(*each) for each in self.run(_WITH_ADOPTED, row.name)]
+
+    def leave_unresolved(self, row: Row, field: str, *, is_invalid: bool, may_wait: bool) -> bool:
+        """Gives up the reference that the gateway rejected at `field`, such as
+        `recorder.reference`, so that `row` can be stored without it. Returns False if the resource
+        needs the reference, or if its target may still be written.
+
+        `is_invalid` means that the reference is malformed or has the wrong type. `may_wait` is
+        false in the import's last pass.
+        """
+        resource = self._body(row)
+        text = _reference_at(resource, field)
+        if text is None or text.startswith("#"):
+            return False
+        ((target, is_subject, state, may_be_private),) = self.run(_LINK, row.name, _plain(text))
+        kind, is_public = type_of(target or text), row.owner == ORGANIZATION
+        may_be_patient = kind in {None, "Patient"} or is_invalid
+        if (is_invalid and target) or (may_be_patient and (is_subject or is_public)):
+            return False
+        # The organization's resources are written first, so a patient's need not wait for them.
+        may_match = conditional(text) and not target and (is_public or kind not in SHAREABLE_TYPES)
+        if state not in {None, "rejected"} or (may_match and may_wait):
+            return False
+        # A room without a managing organization may be part of a patient's home.
+        is_room = row.type == "Location" and field.startswith("partOf")
+        if is_public and (may_be_private or (is_room and "managingOrganization" not in resource)):
+            return False
+        update = "UPDATE link SET is_missing = 1 WHERE source = ? AND text = ?"
+        self.run(update, row.name, _plain(text))
+        return True
+
+    def _unresolve(self, reference: Resource, target: str | None, *, is_public: bool) -> None:
+        """Replaces the URL in the Reference `reference` with an identifier and a display."""
+        text = str(reference.pop("reference"))
+        kind = type_of(target or text)
+        if target:
+            reference["type"] = kind
+        if is_public and kind not in _NEVER_PRIVATE:  # They could describe a patient's home.
+            reference.pop("display", None)
+            reference.pop("identifier", None)
+        origin: Resource = {"system": IMPORTED + quote(self._source, safe=""), "value": text}
+        reference.setdefault("identifier", origin)
+        label = kind if kind in SUPPORTED else "Entry"
+        reference.setdefault("display", f"{label} that was not imported")
+
+    def _body(self, row: Row) -> Resource:
+        ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
+        return cast("Resource", _DECODER.decode(body.decode()))
+
     def resource(self, row: Row) -> Resource:
         """Loads the resource that `row` describes, with the ids that the import has assigned to it
         and its references. One that may describe a patient is tagged `private`, unless the import
         shows that every member may read it."""
-        ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
-        resource: Resource = _DECODER.decode(body.decode())
+        resource, unresolved = self._body(row), 0
         links = {text: found for text, *found in self.run(_LINKS, row.name)}
         for holder, key in list(_pointers(resource)):
-            target, size = links.get(_plain(str(holder[key])), (None, None))
-            if target and key == "reference" and (size == 0 or type_of(target) not in SUPPORTED):
+            target, size, is_missing = links[_plain(str(holder[key]))]
+            if is_missing and key == "reference":
+                self._unresolve(holder, target, is_public=row.owner == ORGANIZATION)
+                unresolved += 1
+            elif target and key == "reference" and (size == 0 or type_of(target) not in SUPPORTED):
                 display = holder.get("display", type_of(target))
                 holder.clear()
                 holder["display"] = display
             elif target and (key == "reference" or type_of(target) == "Binary"):
                 holder[key] = target
+                unresolved += key == "url" and size is None
+        if unresolved:
+            self.run("UPDATE resource SET unresolved = ? WHERE name = ?", unresolved, row.name)
         if "" in links and row.type in SHAREABLE_TYPES:
             resource = _tagged(resource, PRIVATE)
         elif row.owner == ORGANIZATION and is_revealing(resource) and not has_tag(resource, PUBLIC):
@@ -381,6 +459,18 @@ def _pointers(resource: Resource) -> Iterator[tuple[Resource, str]]:
                 yield value, "url"
         elif type(value) is list:
             pending += value
+
+
+def _reference_at(resource: Resource, field: str) -> str | None:
+    """Returns the reference at the FHIRPath `field`, as the gateway's errors write it, or None."""
+    found: dict[str, str] = {}
+
+    def note(text: str, use: str, path: str) -> None:
+        if use == "reference":
+            found[path] = text
+
+    rewrite(resource, "", note)
+    return found.get(f".{field}")
 
 
 def _plain(reference: str) -> str:

@@ -51,12 +51,18 @@ async def import_command(session: Session, path: Path, source: str) -> None:
             with Bar("reading") as bar:
                 spool.load(path, bar.advance)
             await _send(session, spool, path)
+            unresolved = spool.unresolved()
     except* (apsw.FullError, apsw.IOError):
         raise NoTemporarySpace from None
-    counts = {**spool.counts, "rejected": spool.counts["rejected"]}
+    counts = {**spool.counts, "rejected": spool.counts["rejected"], "unresolved": unresolved}
     print_document({**counts, "skipped": dict(sorted(spool.skipped.items()))})
     if counts["erased"] and not wants_json():
         print_progress(f"Erased data was left out. If any of it is new, {NEW_CARE}.")
+    if unresolved and not wants_json():
+        print_progress(
+            "Some references were stored without their targets. To restore them, add the missing "
+            "resources to these files and run the same command again."
+        )
     if counts["rejected"]:
         raise ImportIncomplete(f"{counts['rejected']} lines, entries or files were rejected")
 
@@ -68,7 +74,7 @@ async def _send(session: Session, spool: Spool, path: Path) -> None:
         transport.retry_policy = replace(policy, attempt_s=policy.deadline_s)
         with (
             _journal(session, secret, path) as journal,
-            Bar("importing", spool.count("state <> 'done'")) as bar,
+            Bar("importing", spool.count("state IN ('new', 'deleted')")) as bar,
         ):
             try:
                 await Sender(spool, transport, secret, journal, bar.advance).run()

@@ -276,12 +276,16 @@ class Transaction:
         """Rejects an update that adds a reference to a nonexistent resource. A broken reference
         that the stored version already has may stay, because another member can delete its target.
         Reading the stored version is logged."""
-        for record, wanted in self._dangling.items():
-            (stored,) = await self._context.read_stored([(record, None)])
+        if not self._dangling:
+            return
+        missing: list[ExternalReference] = []
+        versions = await self._context.read_stored([(record, None) for record in self._dangling])
+        for wanted, stored in zip(self._dangling.values(), versions, strict=True):
             if not isinstance(stored, Opened):
                 raise stored
             kept = await self._context.in_thread(partial(_stored_references, stored))
-            _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
+            missing += [it for it in wanted if (it.type, it.id, it.version) not in kept]
+        _reject_unknown(missing)
 
     async def _with_citation(self, change: _Change) -> _Change:
         """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the

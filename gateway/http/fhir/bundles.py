@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from chain.errors import MedlockError
 from gateway.fhir.bundles import (
     BundleRequest,
     Entry,
@@ -39,10 +40,22 @@ _LEDGER_LIMITS: Final = (
     "transaction.too_many_actions",
     "transaction.too_many_attachments",
 )
-_SPLIT_FIX: Final = (
-    "send fewer entries in each bundle, and above all fewer new patients, whose keys and shares "
-    "for key custodians also count"
+_IMPORT_FIX: Final = (
+    "load the Bundle with `medlock fhir import FILE --source NAME`, which divides it, or send "
+    "fewer entries in each Bundle"
 )
+_SPLIT_FIX: Final = (
+    f"{_IMPORT_FIX}, and above all fewer new patients, whose keys and shares for key custodians "
+    "also count"
+)
+_SIZE_FIXES: Final = {
+    **dict.fromkeys(_LEDGER_LIMITS, _SPLIT_FIX),
+    "bundle.too_many": _IMPORT_FIX,
+    "bundle.too_many_conditions": _IMPORT_FIX,
+    "json.too_many_values": _IMPORT_FIX,
+    "http.body_too_large": f"{_IMPORT_FIX}; upload a large document by itself with POST Binary",
+}
+"""How the data of a Bundle that is too large can still be stored, by error code."""
 BATCH_CONCURRENCY: Final = 8
 """The number of batch entries processed concurrently."""
 _LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
@@ -57,6 +70,17 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 async def bundle(context: RequestContext) -> Resource:
     """Handles `POST` to the FHIR base URL by executing a transaction or batch bundle."""
     check_query(context)
+    try:
+        return await _execute(context)
+    except MedlockError as error:
+        if error.code not in _SIZE_FIXES:
+            raise
+        failure = errors.to_problem(error)
+        issues = (replace(each, fix=_SIZE_FIXES[error.code]) for each in failure.issues)
+        raise FhirProblem(failure.status, *issues, headers=failure.headers) from error
+
+
+async def _execute(context: RequestContext) -> Resource:
     parsed = await context.body(lambda body: read_bundle(as_resource(body, "Bundle")))
     if parsed.kind == "transaction":
         responses = await _transaction(context, parsed)
@@ -110,10 +134,8 @@ async def _write(context: RequestContext, entries: Sequence[Entry]) -> list[Step
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
-    """Returns a copy of `error` in which every issue has `Bundle` as its error location. If
-    the bundle exceeds a limit of the ledger, the copy also says what takes the room."""
-    fix = _SPLIT_FIX if error.code in _LEDGER_LIMITS else ""
-    issues = (replace(each, expression=("Bundle",), fix=fix or each.fix) for each in error.issues)
+    """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
+    issues = (replace(each, expression=("Bundle",)) for each in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
 

@@ -140,14 +140,17 @@ async def test_bad_lines_and_files_are_listed_and_disclose_nothing(importer: Imp
     importer.write("cut.json", [json.dumps(transaction(patient("Eve"))).encode()[:-2]])
     counts = await importer.counts(
         *("a.ndjson:3 json.malformed", "a.ndjson:4 fhir.wrong_code"),
-        *("a.ndjson:5 reference.unknown", "a.ndjson:6 reference.unknown"),
+        "a.ndjson:6 reference.unknown",
         *("a.ndjson:8 fhir.not_a_resource", "a.ndjson:9 import.no_id"),
         *("a.ndjson:10 patient.another_person", "a.ndjson:11 import.patient_rejected"),
         *("a.ndjson:12 record.not_public", "a.ndjson:13 fhir.wrong_json_type"),
         *("corrupt.ndjson.gz import.damaged", "cut.ndjson.gz import.damaged"),
         "cut.json json.malformed",
     )
-    assert (counts, len(importer.versions())) == ({"created": 2, "rejected": 13}, 3)
+    assert (counts, len(importer.versions())) == (
+        {"created": 3, "rejected": 12, "unresolved": 1},
+        4,
+    )
     assert (
         b'"value":1.70100e2' in (await importer.harness.a.get("/Observation", who="service")).body
     )
@@ -615,7 +618,8 @@ async def test_import_shares_nothing_that_may_describe_a_patient(importer: Impor
     importer.write("b.ndjson", [made("Location/room", partOf=to("Location/unused"))])
     rejected.append("b.ndjson:1 reference.unknown")
     for outcome in ("created", "existing"):
-        assert await importer.counts(*rejected) == {outcome: len(shared + lines), "rejected": 5}
+        counts = await importer.counts(*rejected)
+        assert counts == {outcome: len(shared + lines), "rejected": 5, "unresolved": 2}
     owners = Counter(each[:16] for each in importer.versions())
     assert owners[importer.harness.a.gateway.chain.owner] == len(shared)
     assert len((await importer.harness.b.get("/Location", who="service")).resources) == 2
