@@ -408,6 +408,11 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
             await network.commit(A)
         finally:
             server().start()
+
+        async def has_recovered() -> bool:
+            return (await network.get(A))["gateway"]["database"]["problem"] is None
+
+        await async_until(has_recovered)  # Reads can succeed while the writer still reconnects.
         assert await is_complete()
         assert (await registered(gateways, "rebuilt")).pseudonym == case.pseudonym
     finally:

@@ -65,7 +65,8 @@ async def test_observer_stores_little_more_than_its_own_content(gateways: Gatewa
     before = {name: len(stored(network, name)) for name in writers}
     own_bytes = 0
     for name in writers:
-        notes = [[{"text": base64.b64encode(random_bytes(15_000)).decode()}] for _ in range(20)]
+        # Each record nearly fills 16 KiB, so that padding does not count as the content of others.
+        notes = [[{"text": base64.b64encode(random_bytes(11_800)).decode()}] for _ in range(20)]
         own_bytes = sum(len(each[0]["text"]) for each in notes)
         findings = [observation(note=each) for each in notes]
         await gateways.load(name, transaction(patient("Sam", name), *findings))
