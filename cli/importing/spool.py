@@ -73,6 +73,9 @@ REPLACE INTO resource VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0, ?);
 REPLACE INTO body VALUES (?, ?);
 DELETE FROM link WHERE source = ?"""
 _RESOLVE: Final = """
+UPDATE link SET target = (SELECT name FROM alias a
+    WHERE a.scope = '' AND a.text = substr(link.text, instr(link.text, '/Binary/')))
+    WHERE text GLOB 'http*/Binary/*';
 UPDATE link SET target = a.name FROM alias a WHERE a.scope = '' AND a.text = link.text;
 UPDATE link SET target = a.name FROM alias a WHERE a.scope = link.scope AND a.text = link.text;
 UPDATE resource SET owner = (SELECT min(coalesce(target, text)) FROM link
@@ -130,6 +133,8 @@ INSERT INTO unnamed VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1 RE
 _BINARY: Final = re.compile(r"\Aurn:uuid:|\bBinary/")
 _RELATIVE: Final = re.compile(r"([A-Z][A-Za-z]{1,63})/(.+?)(?:/_history/[^/]+)?")
 """Matches `Type/id` with any id, because some servers issue ids that FHIR does not allow."""
+_UNIQUE_ID_LENGTH: Final = 32
+"""The length from which an id, such as a UUID or a hash, is not expected on another server."""
 _NEVER_PRIVATE: Final = ("Endpoint", "Organization", "Practitioner", "PractitionerRole")
 
 
@@ -277,6 +282,8 @@ class Spool:
         aliases = [(item.scope, str(it)) for it in (url, f"{kind}/{fhir_id}") if it and item.scope]
         if kind == "Patient" and to_record(str(fhir_id)):  # Medlock exports use pseudonyms too.
             aliases.append(("", f"Patient/{str(fhir_id)[:32]}"))
+        if kind == "Binary" and len(str(fhir_id)) >= _UNIQUE_ID_LENGTH:
+            aliases.append(("", f"/Binary/{fhir_id}"))  # Attachments often have absolute URLs.
         if kind == "Patient" or kind in SHAREABLE_TYPES:
             prefix = "~Patient" if kind == "Patient" else kind
             identifiers = objects_at(resource, ("identifier",))

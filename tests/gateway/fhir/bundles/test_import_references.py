@@ -99,3 +99,19 @@ async def test_bundle_that_is_too_large_points_to_the_import(harness: Harness) -
         reply = await harness.a.post("", transaction(patient("Liz"), *resources))
         assert (reply.status, reply.reason) == (413, code)
         assert "medlock fhir import" in reply.issue.get("diagnostics", "")
+
+
+async def test_absolute_url_finds_a_binary_only_by_a_unique_id(importer: Importer) -> None:
+    ids = ("1", "6f1c2a9e-0b7d-4c55-9a31-d2e84f60c7ab")
+    content = [{"attachment": {"url": f"https://ehr.example/r4/Binary/{it}"}} for it in ids]
+    lines = [
+        *(made(f"Binary/{it}", contentType="text/plain", data="aGk=") for it in ids),
+        made("DocumentReference/n", subject=to("Patient/1"), status="current", content=content),
+        patient("Liz", id="1"),
+    ]
+    importer.write("a.ndjson", lines)
+    await importer.counts("a.ndjson:1 bundle.no_patient")
+    (document,) = await importer.stored("DocumentReference")
+    foreign, own = document["content"]
+    assert foreign == content[0]
+    assert (await importer.harness.a.get("/" + own["attachment"]["url"])).body == b"hi"
