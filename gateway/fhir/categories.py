@@ -16,6 +16,7 @@ from client.bundle import objects_at
 from client.fhir_json import canonical, parse
 from client.labels import is_labeled
 from gateway.fhir.bundles import Resource
+from gateway.fhir.current import is_current
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import CATEGORY
 from gateway.fhir.outcome import problem
@@ -88,10 +89,11 @@ def parts_of(content: bytes) -> dict[bytes, str]:
 
 
 def categories(
-    written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+    written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored, now_ms: int
 ) -> dict[bytes, bytes | None]:
     """Returns the category for each record that a transaction creates or updates (`written`).
-    `rules` are the node's category settings, and `stored` looks up existing records.
+    `rules` are the node's category settings, and `stored` looks up existing records. Medication
+    enters the emergency summary if it is current at `now_ms`.
 
     A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, one that
     already has a category other than the general one, such as from a tag, keeps it. Of the rest, a
@@ -100,7 +102,7 @@ def categories(
     refers to it. Any other new Medication takes the category of the resources that refer to it, if
     they all have the same one.
     """
-    found = {record: _own_category(record, written, rules, stored) for record in written}
+    found = {record: _own_category(record, written, rules, stored, now_ms) for record in written}
     parts = [
         record
         for record, step in written.items()
@@ -172,7 +174,7 @@ def _trail_category(
 
 
 def _own_category(
-    record: bytes, written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+    record: bytes, written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored, now_ms: int
 ) -> bytes | None:
     step, owner = written[record], owner_of(record)
     resource, restricted = step.resource or {}, restricted_category(owner)
@@ -198,7 +200,7 @@ def _own_category(
         codes |= _codes(written[drug].resource) if drug in written else stored.drug_codes(drug)
     if not set(map(str.casefold, codes)).isdisjoint(map(str.casefold, rules.sensitive_drugs)):
         return None
-    return summary if resource.get("status") == "active" else current
+    return summary if is_current(resource, now_ms) else current
 
 
 def _codes(resource: Resource | None) -> set[str]:

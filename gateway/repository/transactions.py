@@ -443,7 +443,8 @@ class Transaction:
             for step in steps
             if step.action in {"create", "update"} and (record := self._record_of(step))
         }
-        chosen = categories(written, self._store.category_rules, stored)
+        now_ms = self._store.chain.clock.wall_ms()
+        chosen = categories(written, self._store.category_rules, stored, now_ms)
         _check_put_creates(steps)
         for step in steps:
             if step.resource is not None and is_ledgers(step.resource):

@@ -11,10 +11,12 @@ from typing import Final
 from uuid import UUID, uuid5
 
 from client.bundle import objects_at
-from client.fhir_json import Number, Value
+from client.fhir_json import Value
+from gateway.fhir.current import NOT_CURRENT, dosages, is_current, statuses
 from gateway.fhir.identity import instant, to_owner, to_record
 from gateway.fhir.names import MEMBER, RECORD, Member, Resource, concept
 from gateway.fhir.references import relative
+from gateway.repository.summary.text import dosage_lines, texts
 
 IPS: Final = "http://hl7.org/fhir/uv/ips"
 PROFILES: Final = tuple(
@@ -24,13 +26,22 @@ _LOINC: Final = "http://loinc.org"
 _EMPTY_REASON: Final = "http://terminology.hl7.org/CodeSystem/list-empty-reason"
 _SEE_ENTRY: Final = "(see the entry)"
 _UNAVAILABLE: Final = "(not available to the reader)"
-_CELL_CHARACTERS_MAX: Final = 200
+_CELL_CHARACTERS_MAX: Final = 4_000
+_ABSENT: Final[Resource] = {
+    "extension": [
+        {
+            "url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason",
+            "valueCode": "unknown",
+        }
+    ]
+}
+_USE_STATUSES: Final = {"active": "active", "inactive": "completed"}
 _UNPRINTABLE: Final = re.compile("[\0-\x1f\x7f-\x9f\u2329\u232a\ufffe\uffff]")
 
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A section of the summary, with its LOINC `code`. `searches` select its entries."""
+    """A summary section, with its LOINC `code`. `searches` find its entries, latest first."""
 
     title: str
     code: str
@@ -38,59 +49,37 @@ class Section:
     is_required: bool = False
 
 
-_CONFIRMED: Final = "verification-status:not=entered-in-error&verification-status:not=refuted"
-WITHDRAWN: Final = ("entered-in-error", "stopped", "cancelled")
-_VALID: Final = "&".join(f"status:not={each}" for each in WITHDRAWN)
-_ENDED: Final = ("inactive", "resolved")
 _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
-
-
-def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
-    """Splits each FHIR search in `searches` into one for current resources and one for past ones,
-    whose search parameter `status` has a value in `*past`. Searches for current resources come
-    first, so that a long history cannot displace them."""
-    parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
-    return tuple(f"{search}&{part}" for part in parts for search in searches)
-
-
 SECTIONS: Final = (
     Section(
-        "Problems",
-        "11450-4",
-        _current_first([f"Condition?{_CONFIRMED}"], "clinical-status", *_ENDED, "remission"),
-        is_required=True,
+        "Problems", "11450-4", ("Condition?_sort=-recorded-date,-onset-date",), is_required=True
     ),
     Section(
         "Allergies and intolerances",
         "48765-2",
-        _current_first([f"AllergyIntolerance?{_CONFIRMED}"], "clinical-status", *_ENDED),
+        ("AllergyIntolerance?_sort=-date",),
         is_required=True,
     ),
     Section(
         "Medications",
         "10160-0",
-        _current_first(
-            [f"MedicationRequest?{_VALID}", f"MedicationStatement?{_VALID}&status:not=not-taken"],
-            "status",
-            "completed",
-        ),
+        ("MedicationRequest?_sort=-authoredon", "MedicationStatement?_sort=-effective"),
         is_required=True,
     ),
-    Section("Immunizations", "11369-6", ("Immunization?status=completed&_sort=-date",)),
+    Section("Immunizations", "11369-6", ("Immunization?_sort=-date",)),
     Section(
         "Results",
         "30954-2",
         (
-            f"DiagnosticReport?{_VALID}&_sort=-date",
-            f"Observation?{_VALID}&_sort=-date"
-            + "".join(f"&category:not={it}" for it in _NO_RESULTS),
+            "DiagnosticReport?_sort=-date",
+            "Observation?_sort=-date" + "".join(f"&category:not={it}" for it in _NO_RESULTS),
         ),
     ),
-    Section("Procedures", "47519-4", (f"Procedure?{_VALID}&status:not=not-done&_sort=-date",)),
-    Section("Medical devices", "46264-8", ("DeviceUseStatement", f"Device?{_VALID}")),
+    Section("Procedures", "47519-4", ("Procedure?_sort=-date",)),
+    Section("Medical devices", "46264-8", ("DeviceUseStatement", "Device")),
 )
 _COLUMNS: Final = {
-    "Name": ("code", "medication", "vaccineCode", "device", "type"),
+    "Name": ("code", "medication", "vaccineCode", "device", "type", "focus", "specimen"),
     "Details": (
         "value",
         "component",
@@ -129,7 +118,8 @@ class Summary:
             "identifier": [{"system": MEMBER, "value": author.id}],
             "name": author.name or author.id,
         }
-        content = {"patient": self.patient, "author": organization, **self.resources}
+        content = {"patient": _identified(self.patient), "author": organization, **self.resources}
+        content |= self._device_uses()
         urls = {name: uuid5(unique, name).urn for name in ("composition", *content)}
         composition: Resource = {
             "resourceType": "Composition",
@@ -142,7 +132,7 @@ class Summary:
             "title": "International Patient Summary",
             "confidentiality": "R" if self.is_restricted else "N",
             "section": [
-                self._section(section, urls)
+                self._section(section, urls, now_ms)
                 for section, (ids, _) in self.sections.items()
                 if ids or section.is_required
             ],
@@ -160,13 +150,41 @@ class Summary:
             ],
         }
 
-    def _section(self, section: Section, urls: Mapping[str, str]) -> Resource:
+    def _device_uses(self) -> dict[str, Resource]:
+        """Returns a DeviceUseStatement, named `use/RECORD`, for each listed Device that has none.
+        IPS does not allow a Device itself as a section's entry."""
+        listed = {it: self.resources[it] for ids, _ in self.sections.values() for it in ids}
+        stated = {
+            target[:2]
+            for each in listed.values()
+            if each.get("resourceType") == "DeviceUseStatement"
+            for _, device in objects_at(each, ("device",))
+            if (target := relative(str(device.get("reference"))))
+        }
+        uses: dict[str, Resource] = {}
+        for record, each in listed.items():
+            if each.get("resourceType") == "Device" and ("Device", record) not in stated:
+                status = _USE_STATUSES.get(str(each.get("status")))
+                uses[f"use/{record}"] = {
+                    "resourceType": "DeviceUseStatement",
+                    "status" if status else "_status": status or _ABSENT,
+                    "subject": {"reference": f"Patient/{self.pseudonyms[0].hex()}"},
+                    "_timingDateTime": _ABSENT,
+                    "device": {"reference": f"Device/{record}"},
+                }
+        return uses
+
+    def _section(self, section: Section, urls: Mapping[str, str], now_ms: int) -> Resource:
         ids, notes = self.sections[section]
         found: Resource = {"title": section.title, "code": concept(_LOINC, section.code)}
         if ids:
-            found["entry"] = [{"reference": urls[each]} for each in ids]
+            names = (
+                f"use/{it}" if self.resources[it].get("resourceType") == "Device" else it
+                for it in ids
+            )
+            found["entry"] = [{"reference": urls[each]} for each in names if each in urls]
             heads = "".join(f"<th>{each}</th>" for each in (*_COLUMNS, "Author"))
-            rows = "".join(f"<tr>{self._row(self.resources[each])}</tr>" for each in ids)
+            rows = "".join(f"<tr>{self._row(self.resources[each], now_ms)}</tr>" for each in ids)
             body = f"<table><tr>{heads}</tr>{rows}</table>"
         elif self.is_withheld:
             found["emptyReason"] = concept(_EMPTY_REASON, "withheld")
@@ -179,8 +197,14 @@ class Summary:
         div = f'<div xmlns="http://www.w3.org/1999/xhtml">{body}</div>'
         return found | {"text": {"status": "generated", "div": div}}
 
-    def _row(self, resource: Resource) -> str:
-        cells = [self._cell(resource, each) for each in _COLUMNS.values()]
+    def _row(self, resource: Resource, now_ms: int) -> str:
+        shown: Resource = resource | {"dosageInstruction": None}
+        shown["dosage"] = "; ".join(dosage_lines(dosages(resource))) or None
+        for name in ("focus", "specimen"):
+            shown[name] = [each.get("display") for _, each in objects_at(resource, (name,))]
+        if NOT_CURRENT.isdisjoint(statuses(resource)) and not is_current(resource, now_ms):
+            shown["status"] = "ended"
+        cells = [self._cell(shown, each) for each in _COLUMNS.values()]
         match resource:
             case {"meta": {"source": str(source)}} if source.startswith(MEMBER):
                 cells.append(source.removeprefix(f"{MEMBER}:"))
@@ -191,7 +215,7 @@ class Summary:
         return "".join(f"<td>{escape(_UNPRINTABLE.sub(' ', each))}</td>" for each in cells)
 
     def _cell(self, resource: Resource, prefixes: Sequence[str]) -> str:
-        texts = ["DO NOT GIVE"] if "status" in prefixes and resource.get("doNotPerform") else []
+        found = ["DO NOT GIVE"] if "status" in prefixes and resource.get("doNotPerform") else []
         for name in (name for prefix in prefixes for name in resource if name.startswith(prefix)):
             value = resource[name]
             if isinstance(value, dict) and isinstance(text := value.get("reference"), str):
@@ -200,8 +224,8 @@ class Summary:
                 target = inner.get(text) or self.resources.get(record, {})
                 unnamed = value.get("display", _SEE_ENTRY if target else _UNAVAILABLE)
                 value = target.get("code") or target.get("type") or unnamed
-            texts += _texts(name, value)
-        return ", ".join(texts)
+            found += texts(name, value)
+        return ", ".join(found)
 
     def _linked(self, value: Value, urls: Mapping[str, str]) -> Value:
         """Returns `value` with each reference pointing to its target's URL in the summary, which
@@ -229,28 +253,9 @@ class Summary:
         return {"identifier": identifier} | found
 
 
-def _texts(name: str, value: Value) -> list[str]:
-    """Returns the human-readable text for the `value` of the element `name`."""
-    found: list[str] = []
-    match value:
-        case bool():
-            found = ["yes" if value else "no"]
-        case {"value": Number(text=number), **rest}:
-            unit = rest.get("unit") or rest.get("code", "")
-            found = [f"{rest.get('comparator', '')}{number} {unit}".strip()]
-        case str(text) | Number(text=text) | {"text": str(text)} | {"display": str(text)}:
-            found = [text]
-        case {"code": str(text)}:
-            found = [text]
-        case {"coding": [first, *_]}:
-            found = _texts(name, first)
-        case list():
-            found = [text for each in value for text in _texts(name, each)]
-        case dict() if name == "component":
-            parts = (key for key in sorted(value) if key.startswith(("code", "value")))
-            found = [" ".join(text for key in parts for text in _texts(key, value[key]))]
-        case dict() if name.startswith("dosage"):
-            found = [_SEE_ENTRY]  # A dose without all of its instructions could mislead.
-        case dict():
-            found = [f"{key} {text}" for key, each in value.items() for text in _texts(key, each)]
-    return found
+def _identified(patient: Resource) -> Resource:
+    """Marks a missing name or birth date as unknown, because IPS requires both."""
+    found: Resource = patient | {
+        "name": patient.get("name") or [_ABSENT | {"text": "Not available"}]
+    }
+    return found if {"birthDate", "_birthDate"} & found.keys() else found | {"_birthDate": _ABSENT}

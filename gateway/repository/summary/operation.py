@@ -1,9 +1,9 @@
 """Serves `Patient/$summary`: selects a patient's records, and authorizes and logs their reads."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from gateway.core.errors import Unavailable
@@ -20,7 +20,8 @@ from gateway.repository.errors import unknown
 from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
 from gateway.repository.search_results import ATTEMPTS_MAX, Scope, find, opened_for, read_page
-from gateway.repository.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
+from gateway.repository.summary.document import PROFILES, SECTIONS, Section, Summary
+from gateway.repository.summary.selection import candidates, ranked
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.identity.persons import survivor
@@ -28,11 +29,25 @@ from ledger.ids import owner_of, restricted_category
 from ledger.state import decoded
 
 MATCHES_MAX: Final = 200
-"""The maximum number of resources that one search adds to a summary section. A note says if some
-are omitted."""
+"""The maximum number of current resources, and of past ones, that one search adds to a section."""
+CANDIDATES_MAX: Final = 1_000
+"""The maximum number of one search's matches that are decrypted to choose from."""
+SCANNED_MAX: Final = 50_000
+"""The maximum number of one search's matches whose codes are looked up in the index."""
 SUPPORTING_MAX: Final = 1_000
 """The maximum number of referenced Medications, Devices and the like that a summary includes."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
+
+
+class _Found(NamedTuple):
+    """One search's candidates, as a map from record ID to code. `is_cut` says that it has more."""
+
+    kind: str
+    codes: dict[bytes, Hashable]
+    is_cut: bool
+
+
+_Searched = dict[Section, tuple[list[_Found], list[str]]]
 
 
 async def summary(context: Context, fhir_id: str | None, values: Mapping[str, str]) -> Resource:
@@ -42,12 +57,17 @@ async def summary(context: Context, fhir_id: str | None, values: Mapping[str, st
     for _ in range(ATTEMPTS_MAX):
         opened = await open_patient(context, owner, MATCHES_MAX)
         persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
-        patients, selected = await context.in_search_thread(partial(_select, logged, persons))
-        records = [*patients, *(each for found, _ in selected.values() for each in found)]
+        patients, searched = await context.in_search_thread(partial(_search, logged, persons))
+        searches = [each for found, _ in searched.values() for each in found]
+        # Reports can embed large files, which must not use up the read's size limit first.
+        searches.sort(key=lambda it: it.kind == "DiagnosticReport")
+        records = [*patients, *(record for each in searches for record in each.codes)]
         read = await read_page(context, records, opened, is_continued=True)
         if read is None:
             continue
-        entries = await context.in_thread(partial(_current, records, read))
+        selected = await context.in_thread(partial(_select, context, searched, read))
+        records = [*patients, *(each for found, _ in selected.values() for each in found)]
+        entries = {each: read[each] for each in records if each in read}
         if not entries:
             context.omitted.raise_if_unavailable()
         named = await context.in_thread(partial(_referenced, context, persons, entries))
@@ -90,14 +110,15 @@ async def _patient(context: Context, fhir_id: str | None, values: Mapping[str, s
     return owners.pop()
 
 
-def _select(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
+def _search(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _Searched]:
     """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
-    Patient records, and a map from each summary section to (record ids, notices of omissions)."""
+    Patient records, and a map from each summary section to (candidates, notices of omissions)."""
     named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
-    selected: _Selection = {each: ([], []) for each in SECTIONS}
+    searched: _Searched = {each: ([], []) for each in SECTIONS}
+    results = []
     with context.view() as view:
         is_whole = all(map(view.permissions.covers_whole_record, persons))
-        for section, (records, notes) in selected.items():
+        for section, (_, notes) in searched.items():
             if not is_whole:
                 notes.append("the reader may see only part of this patient's record")
             for kind, _, criteria in (each.partition("?") for each in section.searches):
@@ -105,20 +126,31 @@ def _select(context: Context, persons: Sequence[bytes]) -> tuple[list[bytes], _S
                     notes.append(f"the reader's access token does not cover {kind} resources")
                     continue
                 query = parse_search(context, kind, [named, *decode_pairs(criteria)])
-                found = view.find(replace(query, count=MATCHES_MAX, total="none"))
-                records.extend(found.matches)
-                if found.next is not None:
-                    notes.append(f"there are older {kind} resources than those listed here")
+                found = view.find(replace(query, count=SCANNED_MAX, total="none"))
+                results.append((section, kind, found))
         patients = [it for each in persons for it in view.everything(each, None, ("Patient",))]
-    return patients[:MATCHES_MAX], selected
+    for section, kind, found in results:
+        codes = candidates(context, found.matches)
+        is_cut = found.next is not None or len(codes) > CANDIDATES_MAX
+        searched[section][0].append(_Found(kind, dict(codes[:CANDIDATES_MAX]), is_cut))
+    return patients[:MATCHES_MAX], searched
 
 
-def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
-    """Returns the decrypted records in `read` whose IDs are in `records`, except those that are
-    stopped, canceled or entered in error. The search cannot filter out all of those, because
-    DeviceUseStatement has no `status` search parameter."""
-    opened = {each: read[each] for each in records if each in read}
-    return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
+def _select(context: Context, searched: _Searched, read: Mapping[bytes, Opened]) -> _Selection:
+    """Chooses each section's entries among the candidates in `read`. Current ones come first."""
+    now_ms = context.store.chain.clock.wall_ms()
+    selected: _Selection = {}
+    for section, (searches, notes) in searched.items():
+        first, last, omissions = [], [], []
+        for kind, codes, is_cut in searches:
+            resources = {each: resource_of(read[each]) for each in codes if each in read}
+            current, past = ranked(codes, resources, now_ms)
+            first += current[:MATCHES_MAX]
+            last += past[:MATCHES_MAX]
+            if is_cut or max(len(current), len(past)) > MATCHES_MAX:
+                omissions.append(f"some older {kind} resources are not listed here")
+        selected[section] = first + last, notes + omissions
+    return selected
 
 
 def _referenced(

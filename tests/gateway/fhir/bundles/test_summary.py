@@ -16,6 +16,7 @@ CLINICAL = "http://terminology.hl7.org/CodeSystem/condition-clinical"
 VERIFICATION = "http://terminology.hl7.org/CodeSystem/condition-ver-status"
 RESTRICTED = {"meta": {"security": [{"code": "R"}]}}
 REQUIRED = ["Problems", "Allergies and intolerances", "Medications"]
+OVER = {"timing": {"repeat": {"boundsPeriod": {"end": "2019-03-10"}}}}
 
 
 def sections(reply: Reply) -> dict[str, Any]:
@@ -215,3 +216,106 @@ async def test_references_to_other_types_do_not_crowd_out_a_drug(
     for each in (problem, order):
         assert (await harness.a.post(f"/{each['resourceType']}", each)).status == 201
     assert "Warfarin" in texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))["Medications"]
+
+
+def prescribed(liz: bytes, name: str, status: str = "active", **more: Any) -> dict[str, Any]:
+    order = about(liz, "MedicationRequest", status=status, intent="order", **more)
+    return order | {"medicationCodeableConcept": {"text": name}}
+
+
+async def summary_with(harness: Harness, liz: bytes, *resources: Any) -> Reply:
+    stored = await harness.a.post("", transaction(*resources))
+    assert stored.status == 200, stored.body
+    return await harness.a.get(f"/Patient/{liz.hex()}/$summary")
+
+
+async def test_frequent_code_does_not_displace_a_rare_one_in_any_section(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(operation, "MATCHES_MAX", 2)
+    monkeypatch.setattr(operation, "CANDIDATES_MAX", 3)
+    liz, _ = await harness.liz()
+    hers = {"patient": {"reference": f"Patient/{liz.hex()}"}}
+    system = CLINICAL.replace("condition", "allergyintolerance")
+    active = {"clinicalStatus": {"coding": [{"system": system, "code": "active"}]}}
+
+    def entries(name: str, year: str) -> list[dict[str, Any]]:
+        code = {"text": name}
+        shot = {"status": "completed", "vaccineCode": code, "occurrenceDateTime": year}
+        return [
+            about(liz, "Condition", code=code, recordedDate=year),
+            {"resourceType": "AllergyIntolerance", "code": code, **active, **hers},
+            prescribed(liz, name, authoredOn=year),
+            {"resourceType": "Immunization", **shot, **hers},
+            about(liz, "DiagnosticReport", code=code, status="final", effectiveDateTime=year),
+            about(liz, "Procedure", code=code, status="completed", performedDateTime=year),
+            {"resourceType": "Device", "type": code, **hers},
+        ]
+
+    await summary_with(harness, liz, *entries("Rare", "2001"))
+    harness.clock.now_s += 1
+    later = [it for year in ("2004", "2002", "2003") for it in entries("Frequent", year)]
+    found = texts(await summary_with(harness, liz, *later))
+    assert len(found) == 7
+    for title, text in found.items():
+        counts = [text.count(it) for it in ("Rare", "Frequent", "older", "2002", "2003")]
+        assert counts == [1, 1, 1, 0, 0], title
+
+
+async def test_monitor_does_not_displace_laboratory_results(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+
+    def result(code: str, year: str, **more: Any) -> dict[str, Any]:
+        coded = {"coding": [{"system": "urn:lab", "code": code}]}
+        return about(liz, "Observation", status="final", code=coded, effectiveDateTime=year, **more)
+
+    results = [result("Potassium", "2001"), *[result("Pulse", "2002")] * 210]
+    results += [result("Meropenem", "2001", focus=[{"display": it}]) for it in ("E. coli", "MRSA")]
+    text = texts(await summary_with(harness, liz, *results))["Results"]
+    latest = "".join(text.split("<tr>")[2:7])
+    assert all(it in latest for it in ("Potassium", "Pulse", "Meropenem, E. coli", "MRSA"))
+
+
+async def test_course_whose_period_is_over_has_ended(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    orders = prescribed(liz, "Enoxaparin", dosageInstruction=[OVER]), prescribed(liz, "Warfarin")
+    *_, first, last = texts(await summary_with(harness, liz, *orders))["Medications"].split("<tr>")
+    assert "Warfarin" in first
+    assert "until 2019-03-10</td><td>ended, order" in last
+
+
+async def test_dosage_text_does_not_hide_the_dose(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    dosage = {
+        "text": "with food",
+        "doseAndRate": [{"doseQuantity": {"value": 15, "unit": "mg"}}],
+        "timing": {"repeat": {"period": 1, "periodUnit": "wk", "dayOfWeek": ["mon"]}},
+    }
+    steps = [dosage | {"sequence": each} for each in range(1, 7)]
+    reply = await summary_with(harness, liz, prescribed(liz, "MTX", dosageInstruction=steps))
+    assert "Step 6: 15 mg, once a week, on Monday, with food" in texts(reply)["Medications"]
+
+
+async def test_emergency_shows_every_current_medication_with_its_status(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    orders = [prescribed(liz, "Warfarin", it) for it in ("on-hold", "unknown", "draft")]
+    await summary_with(harness, liz, *orders, prescribed(liz, "Heparin", dosageInstruction=[OVER]))
+    builder = harness.builder(harness.b.staff["clinician"])
+    builder.open_emergency(liz, builder.note("coma", liz, (harness.b.gateway.chain.recipient,)))
+    await harness.finish(builder)
+    path = f"/Patient/{liz.hex()}/$summary"
+    text = texts(await harness.b.get(path, headers={"Purpose-Of-Use": "ETREAT"}))["Medications"]
+    assert [text.count(it) for it in ("on-hold", "unknown", "draft", "Heparin")] == [1, 1, 0, 0]
+
+
+async def test_each_device_is_listed_through_one_use_statement(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    device = {"resourceType": "Device", "patient": {"reference": f"Patient/{liz.hex()}"}}
+    first = {"reference": transaction(device)["entry"][0]["fullUrl"]}
+    use = about(liz, "DeviceUseStatement", status="on-hold", device=first)
+    others = [device | {"status": it} for it in ("active", "inactive", "unknown")]
+    reply = await summary_with(harness, liz, device, use, *others)
+    by_url = {it["fullUrl"]: it["resource"] for it in reply.document["entry"]}
+    listed = [by_url[it["reference"]] for it in sections(reply)["Medical devices"]["entry"]]
+    assert {it["resourceType"] for it in listed} == {"DeviceUseStatement"}
+    assert sorted(it.get("status", "") for it in listed) == ["", "active", "completed", "on-hold"]

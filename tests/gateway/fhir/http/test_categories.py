@@ -94,7 +94,9 @@ async def test_allergies_and_active_medication_reach_the_emergency_summary(
     summary = await harness.b.get(f"/Patient/{pseudonym.hex()}/$summary", headers=EMERGENCY)
     composition, unnamed, _, *entries = summary.resources
     assert sorted(f"{it['resourceType']}/{it['id']}" for it in entries) == sorted(written[:4])
-    assert (len(unnamed), unnamed["identifier"][0]["value"]) == (2, pseudonym.hex())
+    assert unnamed["identifier"][0]["value"] == pseudonym.hex()
+    for absent in (unnamed["name"][0], unnamed["_birthDate"]):
+        assert absent["extension"][0]["url"].endswith("/data-absent-reason")
     assert all("only part of" in each["text"]["div"] for each in composition["section"])
     await harness.grant(wallet)
     found = [
