@@ -1,6 +1,7 @@
 """Converts the HL7 v2 segments for vaccinations and prescriptions to FHIR."""
 
 import re
+from datetime import timedelta
 from typing import Final
 
 from client.fhir_json import Number
@@ -30,6 +31,7 @@ _TIMING_DETAILS: Final = {
 _OLDER_TIMING: Final = {2: 1, 6: 3, 7: 4, 8: 5, 9: 6, 10: 7, 11: 8, 12: 9, 13: 11, 14: 12}
 """For fields of a timing segment (TQ1), the component of the older data type (TQ) that has them."""
 _DAILY: Final = {"QD": "1", "DAILY": "1", "BID": "2", "TID": "3", "QID": "4"}
+_DURATION_DAYS: Final = {"D": 1, "DAY": 1, "DAYS": 1, "W": 7, "WK": 7}
 _PERIOD_UNITS: Final = {"S": "s", "H": "h", "D": "d", "W": "wk", "L": "mo"}
 """The units of HL7 v2 table 0335, except M, which means minutes there but months to many people."""
 _DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
@@ -214,12 +216,25 @@ def _frequency(pattern: str) -> Element:
     return {"frequency": Number(times), "period": Number(period), "periodUnit": unit}
 
 
+def _bounds(builder: Builder, tq1: Segment) -> Element:
+    """Returns the Period of a timing. A duration in days or weeks stands in for a missing end."""
+    period = builder.period(tq1, 7, 8)
+    # A duration is a quantity such as 3^d or, before version 2.5, a code such as D3.
+    duration = tq1.field(6).component(2, 1) + tq1.value(6)
+    found = re.fullmatch(r"([A-Z]+)([1-9][0-9]{0,3})", duration.upper())
+    days = int(found[2]) * _DURATION_DAYS.get(found[1], 0) if found else 0
+    if days and not tq1.value(8) and (start := builder.moment(tq1, 7)):
+        end = start.earliest + timedelta(days=days)
+        period["end"] = (end if datatypes.has_clock(tq1.field(7)) else end.date()).isoformat()
+    return period
+
+
 def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
     pattern = ", ".join(words(each) for each in tq1.repetitions(3))
     return {
         "timing": {
             "code": {"text": pattern},
-            "repeat": {**_frequency(pattern.upper()), "boundsPeriod": builder.period(tq1, 7, 8)},
+            "repeat": {**_frequency(pattern.upper()), "boundsPeriod": _bounds(builder, tq1)},
         },
         "asNeededBoolean": tq1.value(9) == "PRN" or None,
         "additionalInstruction": [

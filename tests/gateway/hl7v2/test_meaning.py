@@ -174,6 +174,28 @@ def test_an_order_has_its_frequency_and_its_end(segments: tuple[str, ...]) -> No
     assert dosage["additionalInstruction"] == [{"text": "with food"}]
 
 
+@pytest.mark.parametrize(
+    ("duration", "end"),
+    [("3^D&day", "2019-01-04"), ("W2", "2019-01-15"), ("3^M", ""), ("X3", ""), ("0^d", "")],
+)
+def test_a_course_ends_after_its_duration(duration: str, end: str) -> None:
+    timing = segment("TQ1", f6=duration, f7="20190101")
+    order = Store(frame("RDE^O11", "ORC|NW|P1", "RXE||A", timing)).one("MedicationRequest")
+    assert order["dosageInstruction"][0]["timing"]["repeat"]["boundsPeriod"].get("end", "") == end
+
+
+async def test_the_summary_shows_the_dose_and_the_end_of_an_order(ward: Ward) -> None:
+    await with_keys(ward)
+    ended = ("ORC|NW|P2", "RXE||^Enoxaparin", WEEKLY)
+    await ward.accept(message("RDE^O11", 1, pid(), "ORC|NW|P1", DRUG.format("^Q1W"), *ended))
+    await ward.harness.settled()
+    (patient,) = await ward.stored("Patient")
+    summary = await ward.harness.a.get(f"/Patient/{patient['id']}/$summary")
+    narrative = str(summary.document["entry"][0])
+    assert re.search("15 mg.*once a week.*with food", narrative)
+    assert "until 2019-03-01</td><td>ended" in narrative
+
+
 async def test_a_refuted_allergy_that_is_reported_again_is_shown(ward: Ward) -> None:
     await with_keys(ward)
     await ward.accept(adt("A01", 1, pid(), "V1", "AL1|1|DA|^Penicillin"))
