@@ -7,7 +7,7 @@ from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, check_valid, key_of
 from gateway.hl7v2.datatypes import Element, coded
 from gateway.hl7v2.message import Message, Rejected, Segment
-from gateway.hl7v2.resources import PatientNumber, Person
+from gateway.hl7v2.resources import Fact, PatientNumber, Person
 from gateway.hl7v2.results import add_observations
 
 _NUMBERS_MAX: Final = 16
@@ -103,7 +103,8 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
     }
     unknown = {"system": f"{codes.TERMINOLOGY}v3-NullFlavor", "code": "UNK"}
     defaults = {"status": "unknown", "class": unknown}
-    return builder.add(Message([pv1]), "Encounter", visit, elements, defaults=defaults)
+    fact = Fact({"VN": visit})
+    return builder.add(Message([pv1]), "Encounter", visit, elements, fact=fact, defaults=defaults)
 
 
 def _add_allergy(builder: Builder, segment: Segment, trigger: str) -> None:
@@ -135,7 +136,8 @@ def _add_allergy(builder: Builder, segment: Segment, trigger: str) -> None:
     else:
         elements["recordedDate"] = builder.time(segment, 13 if segment.name == "IAM" else 6)
     source = Message([segment])
-    builder.add(source, "AllergyIntolerance", allergen, elements, per_patient=True)
+    fact = Fact(by_code=action in ("D", "U") or status in ("E", "I"))
+    builder.add(source, "AllergyIntolerance", allergen, elements, fact=fact, per_patient=True)
 
 
 def _add_condition(builder: Builder, dg1: Segment, visit: str, encounter: Element | None) -> None:
@@ -156,4 +158,5 @@ def _add_condition(builder: Builder, dg1: Segment, visit: str, encounter: Elemen
         "onsetDateTime": builder.time(dg1, 5),
         "asserter": builder.one(dg1, 16, datatypes.staff),
     }
-    builder.add(Message([dg1]), "Condition", key_of(visit, name), elements, per_patient=True)
+    key, fact = key_of(visit, name), Fact(by_code=dg1.value(21) in ("D", "U"))
+    builder.add(Message([dg1]), "Condition", key, elements, fact=fact, per_patient=True)

@@ -16,7 +16,7 @@ from gateway.fhir.demographics import Demographics, changes, demographics_of, fo
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import PARENT, Resource
 from gateway.hl7v2.message import Problem, Rejected
-from gateway.hl7v2.resources import Converted, PatientNumber, Person
+from gateway.hl7v2.resources import SERIES, Converted, PatientNumber, Person
 from gateway.index.outside_names import Identifier
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.repository.store import ResourceStore
@@ -79,7 +79,7 @@ def find_patient(
 def _holders(store: ResourceStore, state: DecodedState, number: PatientNumber) -> list[Known]:
     """Returns the patients who have `number` or, if there are none, those who had it."""
     current, former = [], []
-    for record in _own_records(store, ("Patient", *number), (b"",)):
+    for record in own_records(store, ("Patient", *number), (b"",)):
         if (entry := store.persons.entry(record)) is None:
             continue
         if format_number(*number) in entry.person.numbers:
@@ -113,21 +113,6 @@ def is_own(store: ResourceStore, record: bytes) -> bool:
     )
 
 
-def find_record(store: ResourceStore, converted: Converted, known: Known | None) -> bytes | None:
-    """Returns the id of the stored record that `converted` updates, found by a key such as its
-    order number, or None. Raises `Rejected` if that record does not belong to the message's
-    patient, `known`, which is None for a new patient."""
-    ids = _pseudonyms(store, known)
-    key = (converted.type, converted.key_system, converted.key)
-    found = _own_records(store, key, ids if converted.per_patient else (b"",))
-    own = [each for each in found if owner_of(each) in ids]
-    if found and not own:
-        text = f"the key of this {converted.type} belongs to another patient; check the patient "
-        text += "number and the number of the visit, order or document"
-        raise Rejected(Problem("hl7v2.key_of_another_patient", text))
-    return own[0] if own else None
-
-
 def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: bytes) -> set[bytes]:
     """Returns the records with the keys of `resources`, and the results of such reports, that are
     stored under a pseudonym from which `patient` was separated."""
@@ -136,8 +121,11 @@ def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: b
         record
         for link in person.links(patient, "separated")
         for each in resources
-        for key in filter(None, (each.key, each.parent))
-        for record in index.own_with_identifier(each.type, each.key_system, key, link.other)
+        for suffix, key in (("", each.key), ("", each.parent), (SERIES, each.fact.series))
+        if key
+        for record in index.own_with_identifier(
+            each.type, each.key_system + suffix, key, link.other
+        )
     }
     reports = index.entries([*found], "DiagnosticReport").values() if found else ()
     results = (to_record(name) for it in reports for _, name in it.references.get("result", ()))
@@ -146,7 +134,7 @@ def left_behind(store: ResourceStore, resources: Sequence[Converted], patient: b
 
 def allergies(store: ResourceStore, known: Known) -> list[bytes]:
     """Returns the IDs of this organization's AllergyIntolerance records of the patient `known`."""
-    found = store.record_index.own_of_type(_pseudonyms(store, known), "AllergyIntolerance")
+    found = store.record_index.own_of_type(pseudonyms(store, known), "AllergyIntolerance")
     return [each for each in found if is_own(store, each)]
 
 
@@ -154,10 +142,10 @@ def descendants(store: ResourceStore, document: Converted, known: Known | None) 
     """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
     is the document's stored patient, or None for a new patient."""
     system = document.key_system
-    owners = _pseudonyms(store, known)
+    owners = pseudonyms(store, known)
     found, keys = set[bytes](), [document.key]
     while keys:
-        children = _own_records(store, (document.type, system + PARENT, keys.pop()), owners)
+        children = own_records(store, (document.type, system + PARENT, keys.pop()), owners)
         new = sorted(set(children) - found)
         found.update(new)
         for entry in store.record_index.entries(new, document.type).values():
@@ -165,7 +153,7 @@ def descendants(store: ResourceStore, document: Converted, known: Known | None) 
     return found
 
 
-def _pseudonyms(store: ResourceStore, known: Known | None) -> tuple[bytes, ...]:
+def pseudonyms(store: ResourceStore, known: Known | None) -> tuple[bytes, ...]:
     """Returns the pseudonyms under which this hospital files the data of the patient `known`."""
     if known is None:
         return ()
@@ -173,7 +161,7 @@ def _pseudonyms(store: ResourceStore, known: Known | None) -> tuple[bytes, ...]:
     return person_of(decoded(store.chain.state), patient).merged(patient)
 
 
-def _own_records(
+def own_records(
     store: ResourceStore, key: tuple[str, str, str], owners: Sequence[bytes]
 ) -> list[bytes]:
     """Returns this organization's records about `owners` that match `key`, a (resource type,

@@ -9,6 +9,7 @@ from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required
 from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
+from gateway.hl7v2.resources import UNNAMED, Fact
 from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
@@ -78,7 +79,10 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
     if rxa.value(6) != _UNKNOWN_AMOUNT:
         elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
     defaults = {"status": "completed"}
-    added = builder.add(group, "Immunization", key, elements, defaults=defaults, **options)
+    fact = Fact(by_code=True)
+    added = builder.add(
+        group, "Immunization", key, elements, fact=fact, defaults=defaults, **options
+    )
     add_observations(builder, group, key, {"partOf": [added]}, **options)
 
 
@@ -137,17 +141,23 @@ def _add_prescription(builder: Builder, order: Message) -> None:
         ),
         "note": [{"text": each} for each in (comment(order.split("OBX")[0]), *ingredients)],
     }
-    requested = datatypes.label(order.first("RXO").field(1)) or "Unnamed"
+    requested = datatypes.label(order.first("RXO").field(1)) or UNNAMED
     defaults = {
         "status": codes.IMPLIED_STATUSES.get(control, "unknown"),
         "medicationCodeableConcept": {"text": requested},
     }
     if isinstance(authored := builder.time(orc, 9), str):  # Later messages have a new ORC-9.
         defaults["authoredOn"] = authored
-    key = builder.numbered(number, orc.value(2, 2))
-    added = builder.add(order, "MedicationRequest", key, elements, defaults=defaults)
+    fact = Fact(
+        {kind: it for kind, it in (("PLAC", number), ("FILL", orc.value(3))) if it},
+        amends=control != "NW",
+        changes_drug=control in ("XO", "XX", "XR"),
+        series=key_of(number, orc.value(2, 2)),
+    )
+    key, fact = builder.in_series("MedicationRequest", fact, identity(rxe.field(2)))
+    added = builder.add(order, "MedicationRequest", key, elements, fact=fact, defaults=defaults)
     restricted = is_restricted([orc])
-    add_observations(builder, order, key, {"basedOn": [added]}, is_restricted=restricted)
+    add_observations(builder, order, fact.series, {"basedOn": [added]}, is_restricted=restricted)
 
 
 def _dosages(builder: Builder, encoded: Message, order: Message) -> list[Element]:

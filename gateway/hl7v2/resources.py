@@ -3,13 +3,13 @@
 import uuid
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.invariants import violations
-from gateway.fhir.names import EVENT_TIME, EXTENSION, PARENT, Resource
+from gateway.fhir.names import EVENT_TIME, EXTENSION, KEY_SYSTEM, PARENT, Resource
 from gateway.hl7v2.message import Problem
 
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
@@ -21,13 +21,26 @@ NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not 
 """The placeholder content of a document that messages have referred to, but never sent."""
 ADDENDUM: Final = "addendum-"
 """The `id` prefix of a DocumentReference's content item that an addendum added to the document."""
-UNIT_NOTE: Final = "Unit: "
-"""The prefix of the note that gives an Observation's unit if its value is stored as text."""
-_CHOICES: Final = ("value", "deceased", "occurrence")
+SERIES: Final = ":series"
+"""The suffix of the identifier system for `Fact.series`."""
+UNNAMED: Final = "Unnamed"
+PENDING: Final = ("registered", "partial", "preliminary")
+_ENDED: Final = ("stopped", "cancelled", "finished", "superseded", "entered-in-error")
+_CHOICES: Final = ("value", "deceased", "occurrence", "effective", "medication", "onset")
+_FILING: Final = (
+    "id",
+    "meta",
+    "subject",
+    "encounter",
+    "basedOn",
+    "partOf",
+    "category",
+    "specimen",
+    "effective",
+)
+"""The prefixes of the elements that say which result an Observation is, not what was found."""
 _STAGES: Final = {
-    "registered": 1,
-    "partial": 1,
-    "preliminary": 1,
+    **dict.fromkeys(PENDING, 1),
     "final": 2,
     "corrected": 3,
     "amended": 3,
@@ -50,6 +63,27 @@ class PatientNumber(NamedTuple):
 
     system: str
     value: str
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Fact:
+    """What identifies the record that a segment is about, if no record has the segment's key."""
+
+    numbers: Mapping[str, str] = field(default_factory=dict)
+    """The hospital's own numbers by identifier type, such as `PLAC` for the placer's."""
+    by_code: bool = False
+    """Whether the code identifies the record, as for an allergy that is withdrawn."""
+    amends: bool = False
+    """Whether the segment changes an earlier statement, as a correction or cancellation does."""
+    changes_drug: bool = False
+    series: str = ""
+    """A hash that is shared by the resources whose keys differ only in collection time or drug."""
+    report: str = ""
+    """The series of a result's report."""
+    bare_key: str = ""
+    """The key that the resource would have without a collection time or drug."""
+    next_key: str = ""
+    """The key that an identical segment after this one would have."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -77,6 +111,7 @@ class Converted:
     """False if the message has no time for the event. `event_time` is then the sending time."""
     changes: Resource
     defaults: Resource = field(default_factory=dict)
+    fact: Fact = field(default_factory=Fact)
     is_restricted: bool = False
     parent: str = ""
     """The identifier value of the document that this one appends to or replaces."""
@@ -172,6 +207,7 @@ def apply(
         after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
     if after == before:
         return {}
+    after.pop("text", None)  # A FHIR client's narrative describes the earlier content.
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: _resolved(each, references) for name, each in new.items()}
     return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
@@ -192,12 +228,43 @@ def is_older(converted: Converted, stored: Resource) -> bool:
         text = times.get(url, {}).get("valueInstant")
         if not isinstance(text, str):
             return False
-        # A client can write a leap second, which `datetime` cannot represent.
-        instant = datetime.fromisoformat(text.replace(":60", ":59"))
+        instant = _instant(text)
         if not moment.earliest <= instant <= moment.latest:
             is_event = url == EVENT_TIME and converted.has_event_time
             return progress < 0 if progress and not is_event else moment.latest < instant
     return progress < 0
+
+
+def with_event_time(converted: Converted, stored: Resource, written_ms: int) -> Resource:
+    """Returns `stored` with an event time, if no message has written it and `converted` may be
+    outdated. That is when it was issued or, if `converted` would set it back, `written_ms`."""
+    urls = [each.get("url") for _, each in objects_at(stored, ("extension",))]
+    if EVENT_TIME in urls or keys_of(stored):
+        return stored
+    old, new = str(stored.get("status")), str(converted.changes.get("status"))
+    is_order = converted.type == "MedicationRequest"
+    ended = (*_ENDED, "completed") if is_order else _ENDED
+    reopens = old in ended and new not in ended and "status" in converted.changes
+    regresses = 0 < _STAGES.get(new, 0) < _STAGES.get(old, 0)
+    if reopens or regresses or (is_order and not converted.fact.amends):
+        at = datetime.fromtimestamp(written_ms // 1_000, UTC)
+    elif isinstance(issued := stored.get("issued"), str):
+        at = _instant(issued)
+    else:
+        return stored
+    moment = Moment(at, at)
+    return stamped(replace(converted, event_time=moment, message_time=moment), stored)
+
+
+def keys_of(resource: Resource) -> set[str]:
+    """Returns the keys that any sender's messages have given to `resource`."""
+    numbers = map(_number, _list(resource.get("identifier")))
+    return {str(value) for system, value in numbers if str(system).startswith(KEY_SYSTEM)}
+
+
+def _instant(text: str) -> datetime:
+    # A client can write a leap second, which `datetime` cannot represent.
+    return datetime.fromisoformat(text.replace(":60", ":59"))
 
 
 def _times(converted: Converted) -> dict[str, Moment]:
@@ -221,11 +288,11 @@ def stamped(converted: Converted, resource: Resource) -> Resource:
 
 
 def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resource:
+    if converted.type == "Observation" and value_of(changes):
+        extensions = objects_at(stored, ("extension",))
+        stored = {name: each for name, each in stored.items() if name.startswith(_FILING)}
+        stored["extension"] = [it for _, it in extensions if it.get("url") in _times(converted)]
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
-    if _value(changes) not in ({}, _value(stored)):
-        merged.pop("interpretation", None)  # The flag of the earlier value would be misleading.
-        notes = objects_at(stored, ("note",))
-        merged["note"] = [it for _, it in notes if not str(it.get("text")).startswith(UNIT_NOTE)]
     statuses = objects_at(stored, ("verificationStatus.coding",))
     if any(each.get("code") in ("entered-in-error", "refuted") for _, each in statuses):
         del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.
@@ -233,12 +300,18 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
         changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}
     for path, value in changes.items():
         _change(merged, path, value)
-    if converted.parent:
-        parent: Resource = {"system": converted.key_system + PARENT, "value": converted.parent}
-        _change(merged, "identifier", [parent])
+    # A FHIR client's report stays out of the series, since its other results are found through it.
+    series = "" if stored and converted.type == "DiagnosticReport" else converted.fact.series
+    keys = (
+        (converted.key_system + PARENT, converted.parent),
+        (converted.key_system + SERIES, series),
+    )
+    _change(merged, "identifier", [{"system": it, "value": key} for it, key in keys if key])
     for name, value in converted.defaults.items():  # A required element cannot be deleted.
         if merged.get(name) in (None, "unknown"):
             merged[name] = value
+    if merged.get("medicationReference"):
+        merged.pop("medicationCodeableConcept", None)
     period = merged.get("period")
     if isinstance(period, dict) and any(violations("Period", period, "")):
         _change(merged, "period.start" if "period.end" in changes else "period.end", None)
@@ -247,7 +320,7 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     return {name: value for name, value in merged.items() if value not in (None, [], {})}
 
 
-def _value(resource: Resource) -> Resource:
+def value_of(resource: Resource) -> Resource:
     return {name: each for name, each in resource.items() if name.startswith("value")}
 
 
@@ -269,7 +342,10 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         value = body + [each for key, each in files.items() if key not in taken]
     elif name == "identifier":
         known = [_number(each) for each in _list(old)]
+        known += [(None, number) for _, number in known]
         value = _list(old) + [each for each in _list(value) if _number(each) not in known]
+    elif name == "masterIdentifier":
+        value = old or value
     elif name.startswith(_CHOICES):
         choice = next(filter(name.startswith, _CHOICES))
         resource.update({each: None for each in resource if each.startswith(choice)})

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 from itertools import groupby
 from typing import Any, Final
 
@@ -15,13 +16,16 @@ from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
-from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNIT_NOTE, placeholder_of
+from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
 
 _NUMBER_LENGTH_MAX: Final = 256
 _LINES: Final = ("TX", "FT")
 _COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
 _WITHDRAWN: Final = ("D", "W")
-_DEFAULTS: Final = {"status": "unknown", "code": {"text": "Unnamed"}}
+_AMENDING: Final = frozenset("ABCDMNUWX")
+"""The statuses (OBR-25, OBX-11) that refer to an earlier report or result."""
+_DOCUMENT_CHANGES: Final = ("T03", "T04", "T07", "T08", "T11")
+_DEFAULTS: Final = {"status": "unknown", "code": {"text": UNNAMED}}
 _DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
 _WITH_CONTENT: Final = ("T02", "T04", "T06", "T08", "T10")
 _SIGNATURES: Final = ("JVBER", "iVBOR", "/9j/", "R0lGOD", "SUkq", "TU0A", "e1xydG")
@@ -83,9 +87,10 @@ def add_reports(builder: Builder, message: Message) -> None:
             if group.header.name != "OBR":
                 add_observations(builder, group, "", {}, per_patient=True, is_restricted=restricted)
                 continue
-            number = _order_number(group.header, 3) or own
-            number = number or _order_number(group.header, 2) or requested
-            _add_report(builder, group, number or ("", ""), context, restricted=restricted)
+            filler = _order_number(group.header, 3) or own
+            placer = _order_number(group.header, 2) or requested
+            numbers = {kind: it for kind, it in (("FILL", filler), ("PLAC", placer)) if it}
+            _add_report(builder, group, numbers, context, restricted=restricted)
 
 
 def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
@@ -101,23 +106,28 @@ def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
 def _add_report(
     builder: Builder,
     group: Message,
-    number: tuple[str, str],
+    numbers: dict[str, tuple[str, str]],
     context: ReportContext,
     *,
     restricted: bool,
 ) -> None:
     obr = group.header
+    number = next(iter(numbers.values()), ("", ""))
     value = required(number[0], obr, 3, "order number")
     # The susceptibility reports of one culture differ only in their parent result.
     parent = (obr.field(26).component(1, 1), obr.value(26, 2))
-    key = builder.numbered(number[1], identity(obr.field(4)), *parent)
+    series = key_of(number[1], identity(obr.field(4)), *parent)
     options: Element = {"event_time": builder.past_moment(obr, 22), "is_restricted": restricted}
     code = builder.concept(obr, 4)
     shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
     of_report, of_results = context.elements(group)
+    statuses = {obr.value(25).upper(), *(each.value(11).upper() for each in group.all("OBX"))}
+    plain = {kind: each[0] for kind, each in numbers.items()}
+    fact = Fact(plain, amends=bool(statuses & _AMENDING), series=series)
+    key, fact = builder.in_series("DiagnosticReport", fact, _collected(shared))
     files = _Files(builder, key)
     results = [
-        _add_observation(builder, each, key, shared | of_results, options)
+        _add_observation(builder, each, fact, shared | of_results, options)
         for each in _results(group)
         if not files.add(each.header)
     ]
@@ -136,7 +146,7 @@ def _add_report(
     is_final = {each.value(11) for each in group.all("OBX")} == {"F"}
     defaults = _DEFAULTS | {"status": "final" if is_final else "unknown"}
     options |= {"defaults": defaults, "binaries": files.binaries}
-    builder.add(group, "DiagnosticReport", key, elements, **options)
+    builder.add(group, "DiagnosticReport", key, elements, fact=fact, **options)
 
 
 def add_observations(
@@ -152,7 +162,7 @@ def add_observations(
         own = builder.numbered("file", key, identity(obx.field(3)), obx.value(4))
         files = _Files(builder, own)
         if not files.add(obx):
-            _add_observation(builder, each, key, shared, options)
+            _add_observation(builder, each, Fact(series=parent), shared, options)
         else:
             status = "current" if files.binaries else "entered-in-error"
             elements = {"status": status, "type": builder.concept(obx, 3)}
@@ -174,7 +184,7 @@ def _results(group: Message) -> Iterator[Message]:
 
 
 def _add_observation(
-    builder: Builder, result: Message, parent: str, shared: Element, options: Element
+    builder: Builder, result: Message, parent: Fact, shared: Element, options: Element
 ) -> Element:
     obx = result.header
     value = _value(builder, result)
@@ -189,13 +199,26 @@ def _add_observation(
         "referenceRange": [{"text": builder.one(obx, 7, lambda _: obx.text(7))}],
         "interpretation": builder.each(obx, 8, _interpretation),
         "performer": builder.each(obx, 16, datatypes.staff),
-        "note": [{"text": comment(result)}, {"text": unit and UNIT_NOTE + unit}],
+        "note": [{"text": comment(result)}, {"text": unit and f"Unit: {unit}"}],
     }
     if "focus" in shared and isinstance(elements["code"], dict):  # Few readers show the focus.
         name, parent_name = datatypes.label(obx.field(3)), shared["focus"][0]["display"]
         elements["code"]["text"] = f"{elements['code']['text'] or name} ({parent_name})"
-    key = builder.numbered(parent, identity(obx.field(3)), obx.value(4))
-    return builder.add(result, "Observation", key, elements, defaults=_DEFAULTS, **options)
+    series = key_of(parent.series, identity(obx.field(3)), obx.value(4))
+    amends = obx.value(11).upper() in _AMENDING if obx.value(11) else parent.amends
+    fact = Fact(parent.numbers, amends=amends, series=series, report=parent.series)
+    key, fact = builder.in_series("Observation", fact, _collected(elements))
+    return builder.add(
+        result, "Observation", key, elements, fact=fact, defaults=_DEFAULTS, **options
+    )
+
+
+def _collected(elements: Element) -> str:
+    """Returns the collection time in a form that does not depend on its UTC offset, or ""."""
+    time = elements["effectiveDateTime"]
+    if not isinstance(time, str):
+        return ""
+    return datetime.fromisoformat(time).astimezone(UTC).isoformat() if "T" in time else time
 
 
 def _interpretation(field: Field) -> Element:
@@ -283,10 +306,12 @@ def add_document(builder: Builder, message: Message) -> None:
         elements["relatesTo"] = [{"code": code, "target": {"identifier": {"value": parent}}}]
         if code == "replaces":
             replaced = {"masterIdentifier": {"value": parent}, "status": "superseded"}
-            _Files(builder, parent_key).add_document(source, replaced)
+            original = Fact({"": parent}, amends=True)
+            _Files(builder, parent_key).add_document(source, replaced, fact=original)
     inherited = key_of("DocumentReference", parent_key) if parent not in ("", number) else ""
     is_addendum = message.trigger == "T06" and not inherited
-    files.add_document(source, elements, is_addendum=is_addendum, parent=inherited)
+    fact = Fact({"": number}, amends=is_addendum or message.trigger in _DOCUMENT_CHANGES)
+    files.add_document(source, elements, fact=fact, is_addendum=is_addendum, parent=inherited)
 
 
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:

@@ -196,6 +196,18 @@ class RecordIndex:
         with self._database.reading() as rows:
             return self._index.own_patients(rows)
 
+    def own_with_token(
+        self, resource_type: str, parameter: str, value: str, owners: Iterable[bytes]
+    ) -> set[bytes]:
+        """Returns this organization's records of `owners` that have the identifier or case-folded
+        code `value` for a search `parameter`, in any system. Does not check permissions."""
+        with self._database.reading() as rows:
+            return {
+                record
+                for owner in owners
+                for record in self._index.with_token(rows, resource_type, parameter, value, owner)
+            }
+
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes
     ) -> list[bytes]:

@@ -120,6 +120,19 @@ class Index:
         )
         return sorted(record for (record,) in found)
 
+    def with_token(
+        self, rows: Rows, resource_type: str, parameter: str, value: str, owner: bytes
+    ) -> list[bytes]:
+        """Returns this organization's records of `owner` that have this value of a token search
+        parameter, in any system."""
+        key = self.keys.value(resource_type, parameter, value)
+        found = rows.all(
+            "SELECT r.record FROM terms t CROSS JOIN resource r WHERE t.key = ?"
+            " AND r.id = t.id AND r.author = ? AND r.record BETWEEN ? AND ?",
+            (key, self._organization, *records_of(owner)),
+        )
+        return [record for (record,) in found]
+
     def own_patients(self, rows: Rows) -> list[bytes]:
         """Returns the ids of the undeleted Patient records that this organization wrote."""
         select = "SELECT record FROM resource WHERE type = ? AND author = ? AND has IS NOT NULL"

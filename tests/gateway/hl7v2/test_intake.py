@@ -552,7 +552,8 @@ async def test_preliminary_and_final_reports_end_the_same_in_any_order(
         assert (await ward.send(data, sender)).startswith("AA")
         ward.lose_hashes()
     results, reports = await ward.stored("Observation"), await ward.stored("DiagnosticReport")
-    assert [each["status"] for each in results] == ["final"] * 10
+    # Six preliminary results have another collection time than the final ones.
+    assert sorted(each["status"] for each in results) == ["final"] * 10 + ["preliminary"] * 6
     listed = sorted(it["reference"] for each in reports for it in each["result"])
     assert (len(reports), listed) == (2, sorted(f"Observation/{it['id']}" for it in results))
 

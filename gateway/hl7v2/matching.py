@@ -1,0 +1,288 @@
+"""Finds the stored record that each resource of a message is about (docs/hl7v2.md).
+
+A `Matcher` chooses from the index, and `is_same_fact` checks its choice against the record's
+content. When in doubt, they keep both facts or reject the message.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from datetime import tzinfo
+from functools import cache
+from typing import Final
+
+from chain.types import DAY_MS
+from client.bundle import objects_at
+from gateway.fhir.identity import to_record
+from gateway.fhir.names import EVENT_TIME, KEY_SYSTEM, Resource
+from gateway.fhir.search.entry import Entry, Token
+from gateway.fhir.search.extract import Extractor
+from gateway.fhir.search.ranges import parse_date
+from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
+from gateway.hl7v2.message import Problem, Rejected
+from gateway.hl7v2.resources import PENDING, SERIES, UNNAMED, Converted, is_older, keys_of, value_of
+from gateway.repository.store import ResourceStore
+from ledger.ids import owner_of
+from node.backend import Busy
+
+UNCLEAR: Final = Problem(
+    "hl7v2.unclear_target",
+    "the message does not identify exactly one stored entry; send a result with its collection "
+    "time (OBR-7, OBX-14) and all results that share it, and an order with its drug (RXE-2), or "
+    "have staff change the entry",
+)
+_RESULTS: Final = ("Observation", "DiagnosticReport")
+_WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
+_CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}
+"""The search parameter that says what a resource is about, if it is not `code`."""
+_Entries = dict[bytes, Entry]
+
+
+class Matcher:
+    """Searches the hospital's own records about the patient `known`, who is None if they are new.
+    It serves one message, and its methods are blocking."""
+
+    def __init__(self, store: ResourceStore, known: Known | None) -> None:
+        self._store, self._ids = store, pseudonyms(store, known)
+        self._extractor = Extractor(store.time_zone)
+        self._found: dict[str, bytes] = {}
+        self._with = cache(self._with_token)
+        self._entry = cache(lambda record: store.record_index.entries([record]).get(record))
+
+    def find(self, resources: Sequence[Converted]) -> dict[str, bytes]:
+        """Maps the temporary URN of each of `resources` that is already stored to its record ID.
+        Raises `Rejected` if one of them fits several records, or several fit one."""
+        keys = {each.key for each in resources}
+        for each in resources if self._ids else ():
+            if (record := self.with_key(each, each.key)) is None:
+                continue
+            if each.fact.next_key not in keys and self.with_key(each, each.fact.next_key):
+                raise Rejected(UNCLEAR)  # Only their position tells these results apart.
+            if each.key != each.fact.bare_key or self._has_only_bare_keys(each):
+                self._found[each.placeholder] = record
+        taken = set(self._found.values())
+        for each in resources if self._ids else ():
+            if each.placeholder not in self._found and (fits := self._fitting(each, taken)):
+                if len(fits) > 1:
+                    raise Rejected(UNCLEAR)
+                if not is_own(self._store, fits[0]):
+                    raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
+                self._found[each.placeholder] = fits[0]
+        if len(set(self._found.values())) < len(self._found):
+            raise Rejected(UNCLEAR)
+        return self._found
+
+    def with_key(self, converted: Converted, key: str) -> bytes | None:
+        """Returns the patient's record that has `key` and the type and sender of `converted`."""
+        name = (converted.type, converted.key_system, key)
+        return min(own_records(self._store, name, self._ids), default=None) if key else None
+
+    def original_of(self, document: Converted) -> bytes | None:
+        """Returns the record of the document that `document` appends to or replaces."""
+        if record := self.with_key(document, document.parent):
+            return record
+        self.check_unused(replace(document, key=document.parent))
+        numbers = objects_at(document.changes, ("relatesTo.target.identifier",))
+        found = (it for _, each in numbers for it in self._with(document.type, str(each["value"])))
+        return min(found, default=None)
+
+    def check_unused(self, new: Converted) -> None:
+        """Raises `Rejected` if the sender has filed something under the number of `new` for another
+        patient, and has not withdrawn it."""
+        series = new.fact.series
+        if new.per_patient or (series and self._with(new.type, series)):
+            return
+        name = (new.key_system + SERIES, series) if series else (new.key_system, new.key)
+        found = own_records(self._store, (new.type, *name), (b"",))
+        others = self._entries(each for each in found if owner_of(each) not in self._ids)
+        if not all(map(self._is_withdrawn, others.values())):
+            text = f"the key of this {new.type} belongs to another patient; check the patient "
+            text += "number and the number of the visit, order or document, or withdraw it first"
+            raise Rejected(Problem("hl7v2.key_of_another_patient", text))
+
+    def _is_withdrawn(self, entry: Entry) -> bool:
+        results = self._entries(_targets(entry, "result")).values() or [entry]
+        return _status(entry) in _WITHDRAWN or all(_status(it) in _WITHDRAWN for it in results)
+
+    def _has_only_bare_keys(self, sent: Converted) -> bool:
+        """Returns whether nothing in the series of `sent` has a collection time or drug."""
+        stored = self._entries(self._with(sent.type, sent.fact.series)).values()
+        return all(_is_bare(each) for each in stored)
+
+    def _fitting(self, sent: Converted, taken: set[bytes]) -> list[bytes]:
+        """Returns the records, other than `taken`, that `sent` may be about."""
+        if not (stored := self._entries(self._candidates(sent) - taken)):
+            return []
+        new = self._extractor.entry(sent.resource)
+        if sent.type in _RESULTS:
+            return self._fitting_results(sent, new, stored)
+        if sent.type == "MedicationRequest":
+            return _fitting_orders(sent, new, stored)
+        if sent.type == "Immunization":
+            stored = {it: each for it, each in stored.items() if _overlaps(new, each)}
+        if sent.type == "Condition":
+            visit = self._linked(sent, "encounter")
+            stored = {it: e for it, e in stored.items() if _targets(e, "encounter") == visit}
+        return [it for it, each in stored.items() if not _has_other_code(new, each)]
+
+    def _candidates(self, sent: Converted) -> set[bytes]:
+        """Returns the records in the series of `sent`, and those with its number or code that its
+        sender has not filed under another key."""
+        kind, fact = sent.type, sent.fact
+        series = self._with(kind, fact.series)
+        found: set[bytes] = set()
+        for number in fact.numbers.values():
+            found |= self._with(kind, number)
+            if kind == "Observation":
+                reports = self._with("DiagnosticReport", number)
+                reports = reports - self._with("DiagnosticReport", fact.report)
+                for each in self._entries(reports).values():
+                    found |= set() if _has_series(each) else _targets(each, "result")
+        if fact.by_code:
+            for token in _codes(self._extractor.entry(sent.resource)):
+                coded = self._entries(self._with(kind, token[1], _CODES.get(kind, "code")))
+                found |= {it for it, each in coded.items() if token[0] and token in _codes(each)}
+        others = {
+            record
+            for record, entry in self._entries(found - series).items()
+            if owner_of(record) in self._ids and _may_adopt(sent, entry)
+            if is_own(self._store, record)
+        }
+        if kind in _RESULTS and not fact.amends and sent.key != fact.bare_key:
+            # A monitor's series is long, and a new reading needs only these.
+            series = self._with(kind, sent.key) | self._with(kind, fact.bare_key)
+        return series | others
+
+    def _fitting_results(self, sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
+        results, time = self._linked(sent, "result"), _time(new)
+        series = self._with(sent.type, sent.fact.series)
+        listing = [it for it, each in stored.items() if results & _targets(each, "result")]
+        stored = {it: e for it, e in stored.items() if it in series or _has_same_code(new, e)}
+        same = [it for it, each in stored.items() if _time(each)[:1] == time[:1]]
+        if time and same:
+            return same
+        if "result" in sent.changes and _status(new) != "cancelled":
+            if len(listing) == 1:
+                return listing
+        elif sent.fact.amends:
+            # A cancellation with another time is about another draw.
+            is_exact = time and _status(new) == "cancelled"
+            rest = [it for it, each in stored.items() if not (is_exact and _time(each))]
+            return [it for it, each in stored.items() if _overlaps(new, each)] or rest
+        if not time and _status(new) == "registered" and len(stored) == 1:
+            return list(stored)
+        return same or [it for it, e in stored.items() if not _time(e) and _status(e) in PENDING]
+
+    def _linked(self, sent: Converted, element: str) -> set[bytes]:
+        names = (str(each.get("reference")) for _, each in objects_at(sent.changes, (element,)))
+        return {self._found[each] for each in names if each in self._found}
+
+    def _with_token(self, kind: str, value: str, parameter: str = "identifier") -> set[bytes]:
+        index = self._store.record_index
+        return index.own_with_token(kind, parameter, value, self._ids) if value else set()
+
+    def _entries(self, records: Iterable[bytes]) -> _Entries:
+        return {each: entry for each in sorted(records) if (entry := self._entry(each))}
+
+
+def _may_adopt(sent: Converted, entry: Entry) -> bool:
+    """Returns whether `sent` may update a record that has its number or code, but not its key."""
+    systems = {system for system, _ in entry.tokens.get("identifier", ())}
+    if entry.type != sent.type or _has_series(entry):
+        return False
+    if sent.type == "DocumentReference" and not sent.fact.amends:
+        # Two systems can give the same number to their own documents.
+        return not any(each.startswith(KEY_SYSTEM) for each in systems)
+    return sent.type == "DiagnosticReport" or sent.key_system not in systems
+
+
+def _fitting_orders(sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
+    if same := [it for it, each in stored.items() if _has_same_code(new, each)]:
+        return same
+    if not sent.fact.amends:
+        return [it for it, each in stored.items() if _is_bare(each)]
+    fits = [it for it, e in stored.items() if sent.fact.changes_drug or not _has_other_code(new, e)]
+    if not fits:
+        raise Rejected(UNCLEAR)
+    return fits
+
+
+def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
+    """Returns False if the content `stored` shows that `sent` is about something else. Raises
+    `Rejected` if `sent` could be either a repeated test or a correction."""
+    fact, changes = sent.fact, sent.changes
+    is_earlier = is_older(replace(sent, changes={}), stored)  # Statuses rank only within one fact.
+    is_bare = sent.key == fact.bare_key
+    may_repeat = is_bare and fact.numbers.keys() == {"PLAC"}
+    are_final = changes.get("status") == stored.get("status") == "final"
+    if may_repeat and are_final and value_of(changes) not in ({}, value_of(stored)):
+        raise Rejected(UNCLEAR)
+    if is_bare and changes.get("status") == "registered" and "effectiveDateTime" in stored:
+        return is_earlier or stored.get("status") == "registered"
+    if sent.key in keys_of(stored):
+        return True
+    numbers = {
+        (str(kind.get("code")), str(each.get("value")))
+        for _, each in objects_at(stored, ("identifier",))
+        for _, kind in objects_at(each, ("type.coding",))
+    }
+    if any(kind in dict(numbers) for kind, _ in fact.numbers.items() - numbers):
+        return False
+    if sent.type == "MedicationRequest" and not fact.amends and fact.bare_key in keys_of(stored):
+        return is_earlier or stored.get("status") == "active"
+    new, old = (parse_date(str(each.get("effectiveDateTime")), zone) for each in (changes, stored))
+    if not new or not old or (new.low < old.high and old.low < new.high):
+        return True
+    # A correction follows its result, and a result is not reported before it is collected.
+    times = {it.get("url"): it.get("valueInstant") for _, it in objects_at(stored, ("extension",))}
+    reported = parse_date(str(times.get(EVENT_TIME)), zone)
+    return not is_earlier and not (reported and old.low < reported.low < new.low)
+
+
+def _status(entry: Entry) -> str:
+    return next((code for _, code in entry.tokens.get("status", ())), "")
+
+
+def _time(entry: Entry) -> tuple[int, ...]:
+    return min(entry.dates.get("date", ()), default=())
+
+
+def _overlaps(first: Entry, second: Entry) -> bool:
+    """Returns whether both have a time that gives at least the day, and the times overlap."""
+    times = (_time(first), _time(second))
+    if not all(each and each[1] - each[0] < 2 * DAY_MS for each in times):
+        return False
+    return max(low for low, _ in times) < min(high for _, high in times)
+
+
+def _targets(entry: Entry, parameter: str) -> set[bytes]:
+    return {it for _, name in entry.references.get(parameter, ()) if (it := to_record(name))}
+
+
+def _has_series(entry: Entry) -> bool:
+    return any(system.endswith(SERIES) for system, _ in entry.tokens.get("identifier", ()))
+
+
+def _is_bare(entry: Entry) -> bool:
+    """Returns whether a result has no collection time, or an order has no drug."""
+    if entry.type in _RESULTS:
+        return not _time(entry)
+    return not _codes(entry) and entry.texts.get("code") == (UNNAMED.casefold(),)
+
+
+def _codes(entry: Entry) -> set[Token]:
+    return set(entry.tokens.get(_CODES.get(entry.type, "code"), ()))
+
+
+def _has_same_code(first: Entry, second: Entry) -> bool:
+    """Returns whether both have a code or, unless their codes conflict, a name in common."""
+    ours, theirs = _codes(first), _codes(second)
+    if ours & theirs or any(("", code) in ours for _, code in theirs):
+        return True
+    names = set(first.texts.get("code", ())) - {UNNAMED.casefold()}
+    return not _has_other_code(first, second) and not names.isdisjoint(second.texts.get("code", ()))
+
+
+def _has_other_code(first: Entry, second: Entry) -> bool:
+    """Returns whether both have codes of one system, but none in common."""
+    ours, theirs = _codes(first), _codes(second)
+    return not ours & theirs and bool(dict(ours).keys() & dict(theirs).keys())
