@@ -74,6 +74,7 @@ from ledger.schema.record import (
     RecordPut,
     RecordReseal,
     RecordRetract,
+    SourcePut,
 )
 from ledger.schema.recovery import KeyReseal, PatientActivate
 from ledger.schema.succession import HandoverOffer, KeyInherited
@@ -520,6 +521,14 @@ class TransactionBuilder:
             )
         )
         return record
+
+    def put_source(
+        self, source: bytes, records: tuple[bytes, ...], content: bytes, key: CategoryKey
+    ) -> None:
+        """Encrypts `content` under `key` as the message `source`, which states `records`."""
+        content_id = content_id_of(key, self.network.chain_id, source, 1)
+        sealed = self._encrypt(content, content_id, key, NO_LABEL)
+        self.add(SourcePut(source, records, self._attach(sealed.attachment), sealed.key_commitment))
 
     def seal_event(self, event: bytes, document: bytes, key: CategoryKey) -> EventContent:
         """Encrypts and attaches the `document` of an EPCIS event. Returns the category, epoch,

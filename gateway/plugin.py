@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import tzinfo
+from functools import partial
 from typing import Final, ParamSpec, TypeVar
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -19,6 +20,7 @@ from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import MllpServer
+from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.signin.oidc.provider import OidcSettings
@@ -124,6 +126,8 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.EXPORTS] = gateway.exports
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
+        app[app_keys.SOURCES] = gateway.intake.sources
+        app[app_keys.REMAP] = partial(remap, gateway.intake)
         app[app_keys.SUPPLY] = gateway.supply
         app[app_keys.EVENT_INDEX_STATUS] = gateway.event_index_status
         app[app_keys.SERVICE_KEYS] = gateway.service_keys
@@ -173,6 +177,7 @@ def open_plugin(
             ),
         )
     if gateway is not None:
+        gateway.intake.senders = config.hl7v2_senders
         backend.health.gateway = gateway
         backend.health.warning_sources.append(gateway.warnings)
         backend.health.warning_sources.append(

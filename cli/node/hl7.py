@@ -1,13 +1,15 @@
-"""`medlock hl7`: shows how an HL7 v2 message would be converted with a sender's settings."""
+"""`medlock hl7`: tries the conversion of an HL7 v2 message, and reads or remaps stored ones."""
 
 import os
+from base64 import b64decode
 from pathlib import Path
 
 import click
 
-from cli.arguments import FILE_OR_STDIN, node_directory
+from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID, node_directory
 from cli.options import read_input
-from cli.output import json_option, print_content, print_progress, wants_json
+from cli.output import json_option, print_content, print_document, print_progress, wants_json
+from cli.session import Session, member_command
 from client.fhir_json import Value, canonical
 from gateway.hl7v2 import conversion
 from gateway.hl7v2.message import MESSAGE_BYTES_MAX, Rejected, parse
@@ -57,3 +59,46 @@ def convert(file: Path, name: str, path: Path) -> None:
         print_content(canonical(entry) + b"\n")
     for warning in warnings:
         print_progress(f"warning: {warning}")
+
+
+@hl7.command()
+@click.argument("patient", type=PRINCIPAL_ID)
+@member_command
+async def messages(session: Session, patient: bytes) -> None:
+    """Print the messages that a hospital has kept about a patient, oldest first.
+
+    Only the patient and the hospital's gateway can read them, at that hospital's node. With --json,
+    each message has its exact bytes in Base64.
+    """
+    path = f"/v1/gateway/patients/{patient.hex()}/messages"
+    page = await session.api.get_json(path)
+    found = page["items"]
+    while page["next"]:
+        page = await session.api.get_json(path, {"after": page["next"]})
+        found += page["items"]
+    found.sort(key=lambda each: each["stored_ms"])
+    if wants_json() or not found:
+        print_document({"messages": found}, "no messages")
+        return
+    for each in found:
+        print_content(b"\n".join(b64decode(each["data"]).splitlines()) + b"\n\n")
+
+
+@hl7.command()
+@click.argument("patient", type=PRINCIPAL_ID)
+@member_command
+async def remap(session: Session, patient: bytes) -> None:
+    """Map a patient's stored messages again, with the node's current mapping and settings.
+
+    A record is skipped if it was edited or imported, or if one of its messages is missing. The
+    command is safe to repeat.
+    """
+    done = await session.api.post_json(f"/v1/gateway/patients/{patient.hex()}/remap")
+    lines = [
+        f"messages mapped         {done['messages']}",
+        f"messages missing        {done['missing']}",
+        f"new resources left out  {done['left_out']}",
+        *(f"{outcome} {each}" for outcome in ("changed", "skipped") for each in done[outcome]),
+        *(f"rejected message {each['id']} ({each['code']})" for each in done["rejected"]),
+    ]
+    print_document(done, "\n".join(lines))

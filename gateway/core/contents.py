@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
-from client.crypto.content import HEADER_BYTES, ContentOpener, content_id_of
+from client.crypto.content import HEADER_BYTES, ContentOpener, content_id_of, open_content
 from client.epcis_reading import open_document
 from client.errors import ClientError, Tampered
 from client.reading import category_name, open_record
 from gateway.core.errors import Erased, TooLarge, Unavailable, Unreadable
 from ledger.schema.goods import EventEntry
-from ledger.schema.record import RecordContent, RecordEntry
+from ledger.schema.record import RecordContent, RecordEntry, SourceEntry
 from node.backend import Backend, Busy
 from storage.errors import (
     AttachmentDamaged,
@@ -94,6 +94,17 @@ class Contents:
         raw = self._read(entry.content.ciphertext, bytes_max)
         try:
             return open_document(raw, entry, key, self._chain_id)
+        except ClientError as error:
+            raise Unreadable(error.code) from None
+
+    def open_source(self, source: bytes, entry: SourceEntry, key: CategoryKey) -> bytes:
+        """Returns a decrypted source message. Raises the same errors as opening a record."""
+        if entry.ciphertext is None or entry.key_commitment is None:
+            raise Erased
+        raw = self._read(entry.ciphertext, WHOLE_BYTES_MAX)
+        content_id = content_id_of(key, self._chain_id, source, 1)
+        try:
+            return open_content(raw, content_id, key, entry.key_commitment)
         except ClientError as error:
             raise Unreadable(error.code) from None
 

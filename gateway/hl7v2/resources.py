@@ -191,7 +191,7 @@ def apply(
     before = stored or {}
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
-    changes = _resolved(converted.changes, {**references, **known})
+    changes = resolved(converted.changes, {**references, **known})
     is_late = is_older(converted, before)
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
@@ -209,7 +209,7 @@ def apply(
         return {}
     after.pop("text", None)  # A FHIR client's narrative describes the earlier content.
     new = {name: each for name, each in converted.binaries.items() if name not in known}
-    binaries = {name: _resolved(each, references) for name, each in new.items()}
+    binaries = {name: resolved(each, references) for name, each in new.items()}
     return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
 
 
@@ -368,13 +368,15 @@ def _number(identifier: Value) -> tuple[Value, Value]:
     return _object(identifier).get("system"), _object(identifier).get("value")
 
 
-def _resolved(value: Resource, references: Mapping[str, str]) -> Resource:
+def resolved(value: Resource, references: Mapping[str, str]) -> Resource:
+    """Returns `value` with its temporary URNs replaced by their `references`."""
+
     def resolve(name: str, each: Value) -> Value:
         if isinstance(each, list):
             return [resolve(name, item) for item in each]
         if isinstance(each, str) and name in {"reference", "url"}:
             return references.get(each, each)
-        return _resolved(each, references) if isinstance(each, dict) else each
+        return resolved(each, references) if isinstance(each, dict) else each
 
     return {name: resolve(name, each) for name, each in value.items()}
 

@@ -1,5 +1,6 @@
 """The keys under which a handler finds each service that it needs, in `request.app`."""
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from aiohttp import web
@@ -10,6 +11,7 @@ from gateway.epcis.service.supply import Supply
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.service_keys import ServiceKeys
 from gateway.patients.repairs import PatientRepairs
+from gateway.records.sources import Remapped, Sources
 from gateway.repository.export.jobs import Exports
 from gateway.repository.store import ResourceStore
 from gateway.signin.apps.connections import Connections
@@ -21,6 +23,8 @@ RESOURCES: Final = web.AppKey[ResourceStore]("resources")
 EXPORTS: Final = web.AppKey[Exports]("exports")
 REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
 IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")
+SOURCES: Final = web.AppKey[Sources]("sources")
+REMAP: Final = web.AppKey[Callable[[bytes], Awaitable[Remapped]]]("remap")
 SUPPLY: Final = web.AppKey[Supply]("supply")
 EVENT_INDEX_STATUS: Final = web.AppKey[IndexStatus]("event_index_status")
 SERVICE_KEYS: Final = web.AppKey[ServiceKeys]("service_keys")

@@ -16,6 +16,7 @@ from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
+from gateway.fhir.outcome import FhirProblem
 from gateway.http.app_keys import CHAIN, INHERITANCE, RESOURCES
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
@@ -167,7 +168,7 @@ async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> b
     )
 
 
-def read_problem(error: ReadError, field: str) -> Problem:
+def read_problem(error: ReadError | FhirProblem, field: str) -> Problem:
     """Converts a read error to a problem response with the same text that FHIR clients get."""
     found = errors.to_problem(error)
     # Not 503: clients retry that status, and every retry would log another access.

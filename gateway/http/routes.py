@@ -14,6 +14,7 @@ from gateway.http.epcis.routes import EPCIS_ROUTES
 from gateway.http.fhir import context, errors
 from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.keys import KEY_ROUTES
+from gateway.http.messages import MESSAGE_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
@@ -40,6 +41,7 @@ GATEWAY_ROUTES: Final = (
     *(_await_complete_index(route) for route in FHIR_ROUTES),
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
+    *MESSAGE_ROUTES,
     *RECORD_ROUTES,
     *RECALL_ROUTES,
     *KEY_ROUTES,

@@ -5,7 +5,7 @@ keys against the state, so that invalid requests are rejected before anything is
 """
 
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -15,6 +15,7 @@ from typing import Final
 from msgspec import msgpack
 
 from chain.errors import Rejected
+from client.builder import TransactionBuilder
 from client.crypto.content import sealed_size
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
@@ -49,7 +50,6 @@ from ledger.identity.links import person_of
 from ledger.ids import new_record_id, owner_of
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
-from ledger.schema.consortium import GatewayMark
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
@@ -94,12 +94,12 @@ class Transaction:
         self,
         context: Context,
         entries: Sequence[Entry],
-        mark: GatewayMark | None = None,
+        mark: Callable[[TransactionBuilder, Sequence[bytes]], None] | None = None,
         *,
         expects_new: bool = False,
     ) -> None:
-        """`mark` records the acceptance of a message, and is committed even if the entries change
-        nothing. With `expects_new`, creating a Patient who turns out to exist is a lost race.
+        """`mark` adds the actions that record a message, given the written records, even if there
+        are none. With `expects_new`, creating a Patient who turns out to exist is a lost race.
         Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
         self._context, self._store = context, context.store
         self._mark, self._expects_new = mark, expects_new
@@ -201,7 +201,7 @@ class Transaction:
             for _, request in self._requests:
                 draft.builder.add(request)
             if self._mark is not None:
-                draft.builder.add(self._mark)
+                self._mark(draft.builder, [each.record for each in self.changes])
 
         moving, limits = self._moves.moving, self._store.chain.parameters()
         targets = [each.destination for each in self.changes] + [to for to, _ in moving]

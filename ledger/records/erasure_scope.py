@@ -18,11 +18,13 @@ from ledger.schema.record import (
     NOTE,
     RECORD,
     RECORD_VERSION,
+    SOURCE,
     CategoryEntry,
     EpochEntry,
     KeyGrantEntry,
     NoteEntry,
     RecordEntry,
+    SourceEntry,
 )
 from ledger.state import EntryScanner
 
@@ -30,7 +32,7 @@ START: Final = Walk(0, b"")
 _HASH_BYTES: Final = 32
 _RECORD_BYTES: Final = 32
 _EPOCH_BYTES: Final = 4
-_Entry = CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | Split
+_Entry = CategoryEntry | EpochEntry | KeyGrantEntry | NoteEntry | RecordEntry | SourceEntry | Split
 
 
 class Found(NamedTuple):
@@ -91,7 +93,7 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
         (KEY_SPLIT.prefix + keys, KEY_SPLIT),
     )
     if entry.category is None:
-        return (*ranges, (NOTE.prefix + patient, NOTE))
+        return (*ranges, (NOTE.prefix + patient, NOTE), (SOURCE.prefix + patient, SOURCE))
     return ranges
 
 
@@ -118,6 +120,8 @@ def _hashes_of(key: bytes, found: _Entry) -> tuple[bytes, ...]:
         case KeyGrantEntry():
             shares = tuple(each.sealed for each in found.shares)
             return shares if found.sealed is None else (found.sealed, *shares)
+        case SourceEntry():
+            return () if found.ciphertext is None else (found.ciphertext,)
         case Split():
             return (found.sealed,)
         case NoteEntry():

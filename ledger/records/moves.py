@@ -33,7 +33,7 @@ def check_movable(
     written them, and the proposer of the separation `change` must be able to read them."""
     actor = Actor(change.proposer.principal, change.organization)
     for record in records:
-        _own(request, record, field)
+        own_record(request, record, field)
         target = target_of(request.state, record)
         assert target is not None, "an existing record must have a category"
         decision = decide(request.state, actor, target, "TREAT", request.block.timestamp_ms)
@@ -52,7 +52,9 @@ def is_unfinished_copy(state: EntryReader, record: bytes) -> bool:
 def move(request: Request, action: RecordMove) -> None:
     """Takes one step of replacing a record that was filed under the wrong patient id with its
     author's copy under the right one."""
-    old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
+    old, new = (
+        own_record(request, *each) for each in ((action.record, "record"), (action.to, "to"))
+    )
     moved = MOVED.get(request.state, action.to)
     if action.access is None:
         if moved is None or not moved.unerased or moved.record != action.record:
@@ -164,7 +166,7 @@ def _check_logged(
         raise Rejected("record.move_not_logged", "access")
 
 
-def _own(request: Request, record: bytes, field: str) -> RecordEntry:
+def own_record(request: Request, record: bytes, field: str) -> RecordEntry:
     """Returns the entry of `record`, which the sender's organization must have written."""
     entry = request.state.read(RECORD.key(record), RECORD)
     if entry is None:

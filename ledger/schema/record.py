@@ -96,6 +96,36 @@ class RecordReseal(Record, frozen=True, tag="record.reseal"):
     replaces: Hash
 
 
+SOURCE_TRANSACTIONS_MAX: Final = 64
+StatedRecords: TypeAlias = Annotated[tuple[RecordId, ...], Meta(min_length=1, max_length=1_536)]
+
+
+class SourcePut(Record, frozen=True, tag="source.put"):
+    """Stores the encrypted message that states `records`, which the sender's organization wrote.
+
+    `source` starts with the id of one of their patients. Without a `ciphertext`, the action notes
+    that a message was not kept or, if `source` exists, that it was mapped again.
+
+    Sender: the gateway.
+    """
+
+    source: RecordId
+    records: StatedRecords
+    ciphertext: Hash | None
+    key_commitment: KeyCommitment | None
+
+
+class SourceErase(Record, frozen=True, tag="source.erase"):
+    """Withdraws a source message and erases it. A legal hold keeps its ciphertext, unless `erased`
+    names an erased record that the message states, or a category has been erased since it came.
+
+    Sender: the gateway of the author.
+    """
+
+    source: RecordId
+    erased: RecordId | None
+
+
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
     """Starts the next epoch of the sender's category key. The attachment `seals` has the new key.
 
@@ -127,6 +157,8 @@ RecordAction: TypeAlias = (
     | RecordAmend
     | RecordRetract
     | RecordReseal
+    | SourcePut
+    | SourceErase
     | CategoryRotate
     | KeyGrant
 )
@@ -236,6 +268,18 @@ class KeyGrantEntry(Record, frozen=True):
     shares: Annotated[tuple[GrantedShare, ...], Meta(max_length=SHARES)] = ()
 
 
+class SourceEntry(Record, frozen=True):
+    """A source message, the `records` that it states, and the `transactions` that mapped it. Only
+    the entry under the patient in the source's id says whether it is `withdrawn`."""
+
+    records: StatedRecords
+    ciphertext: Hash | None
+    key_commitment: KeyCommitment | None
+    stored_ms: Milliseconds
+    transactions: Annotated[tuple[Hash, ...], Meta(max_length=SOURCE_TRANSACTIONS_MAX)]
+    withdrawn: bool = False
+
+
 class NoteEntry(Record, frozen=True):
     """Lists a note about a patient, so that an erasure finds it. `named_ms` is when an action
     referenced the note, whose hash is in the entry's key."""
@@ -265,3 +309,7 @@ KEY_GRANT: Final = Table(
 """Key grants: category keys sealed to a reader (an organization, a patient or a proxy)."""
 NOTE: Final = Table("note/", NoteEntry, binary("patient") + binary("hash"))
 """Sealed notes about each patient, listed so that an erasure can find them."""
+SOURCE: Final = Table(
+    "source/", SourceEntry, binary("patient") + binary("author") + binary("source")
+)
+"""Source messages, under each patient id whose records they state."""

@@ -17,7 +17,7 @@ from ledger.ids import owner_of
 from ledger.queries import organization_of_owner, principal
 from ledger.rules import attachments_of
 from ledger.schema.care import ERASURE, TOMBSTONE
-from ledger.schema.record import RecordAmend, RecordPut, RecordReseal
+from ledger.schema.record import RecordAmend, RecordPut, RecordReseal, SourcePut
 from ledger.state import decoded
 from node.operator.errors import AttachmentsOfOtherHistory, store_error
 from storage.attachments import ERASED_BATCH_MAX, AttachmentStore
@@ -43,7 +43,7 @@ def foreign_content(store: Store, me: str, transaction: Transaction) -> set[byte
     others: set[bytes] = set()
     for raw in transaction.actions:
         action = decode_action(raw, "action")
-        is_about_patient = (
+        is_about_patient = isinstance(action, SourcePut) or (
             isinstance(action, RecordPut | RecordAmend | RecordReseal)
             and organization_of_owner(state, owner_of(action.record)) is None
         )

@@ -42,7 +42,7 @@ from ledger.schema.identity_change import (
     IdentityOverrule,
 )
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
+from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract, SourceErase, SourcePut
 from ledger.schema.recovery import (
     KeyReseal,
 )
@@ -141,6 +141,8 @@ def _restriction(harness: Harness) -> list[Prepared]:
             RecordReseal(
                 record, 1, restricted, 0, digest("sealed again"), digest("k"), digest("carl's")
             ),
+            SourcePut(record_of("carl", "message"), (record,), digest("source"), digest("k")),
+            SourceErase(record_of("carl", "message"), None),
         )
     ]
 

@@ -96,6 +96,7 @@ SHARED: Final = DECISIONS | {
     "category.open": "category.already_open",
     "principal.enroll": "principal.exists",  # Administrators can replace any staff keys anyway.
     "product.register": "product.key_fixed",
+    "source.put": "record.exists",
     "supply.capture": "supply.event_exists",
 }
 """The victim's error for each action in which a colleague or a proxy can come first."""

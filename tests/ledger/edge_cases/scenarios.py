@@ -77,7 +77,7 @@ from ledger.schema.identity_change import (
     Signer,
 )
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
+from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract, SourceErase, SourcePut
 from ledger.schema.recovery import (
     KeyReseal,
     RecoveryOpen,
@@ -392,6 +392,24 @@ def reseal_record(_: EdgeCaseHarness, run: str) -> Scenario:
     yield by("hospital-a-service", first, opening(person(patient), restricted), amended)
     resealed = (digest("resealed"), digest("commitment"), first.ciphertext)
     yield example("hospital-a-service", RecordReseal(record, 1, restricted, 0, *resealed))
+
+
+def put_source(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    record, source = record_of(patient, "x-ray"), record_of(patient, "message")
+    yield step
+    yield by("hospital-a-service", put(record))
+    stored = SourcePut(source, (record,), digest(f"kept {run}"), digest("commitment"))
+    yield example("hospital-a-service", stored)
+
+
+def erase_source(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    record, source = record_of(patient, "x-ray"), record_of(patient, "message")
+    yield step
+    stored = SourcePut(source, (record,), digest(f"misfiled {run}"), digest("commitment"))
+    yield by("hospital-a-service", put(record), stored)
+    yield example("hospital-a-service", SourceErase(source, record))
 
 
 def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -1137,6 +1155,8 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     amend_record,
     retract_record,
     reseal_record,
+    put_source,
+    erase_source,
     rotate_category,
     appoint_proxy,
     revoke_proxy,

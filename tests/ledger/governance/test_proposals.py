@@ -16,7 +16,7 @@ from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry, StorageDeclare
 from ledger.schema.fields import Side
 from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnroll, SuspensionEntry
-from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract
+from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract, SourceErase, SourcePut
 from tests.ledger.consent_harness import (
     ANNA,
     access,
@@ -328,6 +328,24 @@ def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> No
     assert dict(attestations(harness.state, case))["hospital-b"] is not None
     # Its node withholds attestations while the declared object store is not the one in use.
     assert harness.submit("admin-b", StorageDeclare(None)) == OK
+
+
+def test_suspended_organization_erases_only_the_sources_of_erased_records(harness: Harness) -> None:
+    harness.register("bert", "gateway-b")
+    record, source = record_of("bert", "x-ray"), record_of("bert", "message")
+    stored, erased = (
+        SourcePut(source, (record,), digest("m"), digest("k")),
+        SourceErase(source, record),
+    )
+    asked = erasure(patient="bert", record=record)
+    assert harness.submit("gateway-b", put(record), stored) == OK
+    assert harness.submit("gateway-a", stored).code == "record.not_author"
+    assert harness.submit("gateway-a", erased).code == "record.unknown"
+    assert harness.submit("bert", asked) == OK
+    assert harness.submit("admin-b", ErasureApprove(asked.erasure)) == OK
+    decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
+    assert harness.submit("gateway-b", SourceErase(source, None)).code == SUSPENDED.code
+    assert [harness.submit("gateway-b", erased).code for _ in range(2)] == ["ok", SUSPENDED.code]
 
 
 @pytest.mark.guarantee("P44")

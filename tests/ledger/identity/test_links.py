@@ -370,7 +370,8 @@ def legal_hold(world: World, x: str, y: str) -> bool:
 
 WITHOUT_LINKS = {
     "only the author or its custodians act, on one id's keys or records": (
-        "record.reseal record.move key.split key.reseal key.inherited share.grant"
+        "record.reseal record.move key.split key.reseal key.inherited share.grant "
+        "source.put source.erase"
     ),
     "the case names who may act": (
         "access.resolve reader.introduce erasure.attest identity.approve identity.cancel "

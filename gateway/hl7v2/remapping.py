@@ -1,0 +1,196 @@
+"""Maps a patient's source messages again, with the current mapping and settings.
+
+The messages are replayed in memory in the order of their arrival. A record is written only with
+the last message that states it, so that readers never see an earlier value come back.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from client.bundle import objects_at
+from gateway.fhir.bundles import Entry
+from gateway.fhir.names import Resource
+from gateway.fhir.outcome import problem
+from gateway.hl7v2.conversion import convert
+from gateway.hl7v2.history import without_future_time
+from gateway.hl7v2.identity import Known
+from gateway.hl7v2.intake import Comparison, Filing, Intake
+from gateway.hl7v2.message import Rejected, parse
+from gateway.hl7v2.resources import RESTRICTED, Converted, labeled, resolved, stamped, without
+from gateway.records.sources import RejectedSource, Remapped, is_kept, sources_of
+from gateway.repository.context import Context
+from gateway.repository.transactions import Transaction
+from ledger import queries
+from ledger.identity.links import person_of
+from ledger.schema.record import SourceEntry
+from ledger.state import DecodedState
+
+_UNCHANGED: Final = ("subject", "patient", "content", "presentedForm")
+"""Mapping again never gives a stored resource another patient or other files."""
+
+
+class _Progress:
+    """What is known about one person's messages, and what replaying them has yielded so far."""
+
+    def __init__(self, state: DecodedState, author: bytes, patient: bytes) -> None:
+        found = sources_of(state, author, *person_of(state, patient).merged(patient))
+        self.kept = {source: it for source, it in found.items() if is_kept(state, it)}
+        self.missing = [it for source, it in found.items() if source not in self.kept]
+        self.last_ms = {record: it.stored_ms for it in found.values() for record in it.records}
+        self.transactions = {each for it in self.kept.values() for each in it.transactions}
+        self.skipped = {record for it in self.missing for record in it.records}
+        self.replayed: dict[bytes, Resource] = {}
+        self.written: set[tuple[bytes, int | None]] = set()
+        self.left_out: set[str] = set()
+
+    def explains(self, state: DecodedState, record: bytes, latest: int) -> bool:
+        """Returns whether the kept messages wrote every version of `record` up to `latest`."""
+        versions = (queries.record_version(state, record, it + 1) for it in range(latest))
+        return record not in self.skipped and all(
+            it and (it.transaction in self.transactions or (record, it.version) in self.written)
+            for it in versions
+        )
+
+
+async def remap(intake: Intake, patient: bytes) -> Remapped:
+    """Maps the kept messages about `patient` again. Raises `FhirProblem` if a sender is no longer
+    configured, `ReadError` or `Busy`. It is safe to repeat."""
+    chain = intake.store.chain
+
+    def begin() -> _Progress:
+        with chain.snapshot() as state:
+            return _Progress(state, chain.owner, patient)
+
+    progress = await chain.in_thread(begin)
+    rejected = []
+    for source, entry in progress.kept.items():
+        try:
+            await _replay(intake, progress, source, entry)
+        except Rejected as error:
+            # For example, a correction can also fit a result that arrived after it.
+            rejected.append(RejectedSource(source, error.problem.code))
+            progress.skipped.update(entry.records)
+    return Remapped(
+        len(progress.kept) - len(rejected),
+        len(progress.missing),
+        tuple(sorted({record for record, _ in progress.written})),
+        tuple(sorted(progress.skipped & progress.replayed.keys())),
+        len(progress.left_out),
+        tuple(rejected),
+    )
+
+
+async def _replay(intake: Intake, progress: _Progress, source: bytes, entry: SourceEntry) -> None:
+    store = intake.store
+    name, data = await intake.sources.open(source, entry)
+    if (sender := intake.senders.get(name)) is None:
+        text = f"the sender {name} of a stored message is not configured"
+        raise problem(409, "hl7v2.unknown_sender", text, fix="add the sender to node.toml")
+    conversion = await store.chain.in_thread(
+        lambda: convert(parse(data, sender.charset), sender, store.time_zone)
+    )
+    if not conversion.resources:
+        progress.skipped.update(entry.records)
+        return
+    person = conversion.persons[0]
+    filing = _Refiling(intake, sender, source, data, conversion, person, progress=progress)
+    results = await filing.store_in(intake.repository(source))
+    replay = filing.comparison
+    assert isinstance(replay, _Replay), "a stored message must have been compared"
+    created = {str(it.step.entry.full_url): f"{it.step.type}/{it.fhir_id}" for it in results}
+    ids = replay.records(results)
+    progress.replayed |= {ids[it]: resolved(each, created) for it, each in replay.after.items()}
+    progress.written |= {(bytes.fromhex(str(it.fhir_id)), it.version) for it in results}
+
+
+@dataclass(repr=False, kw_only=True)
+class _Refiling(Filing):
+    """The `Writes` for a stored message, whose `digest` is its source ID."""
+
+    progress: _Progress
+
+    def compare(self, context: Context) -> Comparison:
+        return _Replay(context, self)
+
+
+class _Replay(Comparison):
+    """Applies a message to what the earlier ones have yielded, instead of to what is stored."""
+
+    def __init__(self, context: Context, filing: _Refiling) -> None:
+        super().__init__(context, filing)
+        self._progress, self._source = filing.progress, filing.progress.kept[filing.digest]
+        self.after: dict[str, Resource] = {}
+        """The message's resources after it was applied, by temporary URN."""
+
+    def _before(self, converted: Converted) -> Resource | None:
+        stored = self._stored.get(converted.placeholder)
+        before = self._progress.replayed.get(stored.record) if stored else None
+        return before and without_future_time(before, converted, self._source.stored_ms)
+
+    def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:  # noqa: ARG002
+        return {}, []
+
+    def _changes(self, known: Known | None) -> Transaction:
+        if known is None:
+            self._progress.skipped.update(self._source.records)
+            return Transaction(self._context, ())
+        self._leave_out_uncertain(known)
+        entries = self._writes(*self._entries(known))
+        stated = {each.record for name, each in self._stored.items() if name in self.after}
+        if not entries and stated <= set(self._source.records):
+            return Transaction(self._context, ())
+        sources, source = self._filing.intake.sources, self._filing.digest
+        return Transaction(
+            self._context,
+            entries,
+            lambda builder, written: sources.add(builder, source, {*stated, *written}, None),
+        )
+
+    def _leave_out_uncertain(self, known: Known) -> None:
+        """Skips the records that the message changed but does not name now. A new resource could be
+        one of those under another key, or something that a missing message has withdrawn."""
+        progress, source = self._progress, self._source
+        names = {each.placeholder for each in self._conversion.resources}
+        named = {each.record for name, each in self._stored.items() if name in names}
+        type_of = self._store.record_index.type_of
+        lost = {it for it in {*source.records} - named if type_of(it) not in {"Patient", "Binary"}}
+        progress.skipped |= lost
+        has_gap = any(each.stored_ms >= source.stored_ms for each in progress.missing)
+        new = names - self._stored.keys()
+        is_uncertain = lost or has_gap or known.record not in source.records
+        if new and (is_uncertain or new & progress.left_out):
+            progress.left_out |= new
+            progress.skipped |= named  # They would lose their references to what is left out.
+            self._conversion = without(self._conversion, new)
+
+    def _writes(self, entries: Sequence[Entry], latest: Sequence[Converted]) -> list[Entry]:
+        """Notes what the message's `entries` yield, and returns the entries to store now."""
+        progress, writes = self._progress, dict[str, Resource]()
+        applied = {each.full_url: each.resource for each in entries if each.resource}
+        newest = {each.placeholder for each in latest}
+        for each in self._conversion.resources:
+            name, stored = each.placeholder, self._stored.get(each.placeholder)
+            if (after := applied.get(name) or self._before(each)) is None:
+                if stored is not None:  # An edit has overruled the message.
+                    progress.skipped.add(stored.record)
+                    self.after[name] = stored.resource
+                continue
+            self.after[name] = stamped(each, after) if name in newest else after
+            if stored is None:
+                writes |= {it: applied[it] for it in (name, *each.binaries) if it in applied}
+            elif progress.last_ms.get(stored.record, 0) <= self._source.stored_ms:
+                if not progress.explains(self._state, stored.record, stored.version):
+                    progress.skipped.add(stored.record)
+                elif update := _update(each, stored.resource, self.after[name]):
+                    writes[name] = update
+        return [self._entry(index, *each) for index, each in enumerate(writes.items())]
+
+
+def _update(converted: Converted, stored: Resource, replayed: Resource) -> Resource | None:
+    """Returns the next version of `stored`, or None if `replayed` differs only in its times."""
+    after = {name: each for name, each in replayed.items() if name not in _UNCHANGED}
+    after |= {name: stored[name] for name in (*_UNCHANGED, "id", "meta") if name in stored}
+    if RESTRICTED in (each for _, each in objects_at(replayed, ("meta.security",))):
+        after = labeled(after)
+    return None if stamped(converted, after) == stamped(converted, stored) else after
