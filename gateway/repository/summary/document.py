@@ -35,7 +35,6 @@ _ABSENT: Final[Resource] = {
         }
     ]
 }
-_USE_STATUSES: Final = {"active": "active", "inactive": "completed"}
 _UNPRINTABLE: Final = re.compile("[\0-\x1f\x7f-\x9f\u2329\u232a\ufffe\uffff]")
 
 
@@ -119,7 +118,7 @@ class Summary:
             "name": author.name or author.id,
         }
         content = {"patient": _identified(self.patient), "author": organization, **self.resources}
-        content |= self._device_uses()
+        content |= self._device_uses(now_ms)
         urls = {name: uuid5(unique, name).urn for name in ("composition", *content)}
         composition: Resource = {
             "resourceType": "Composition",
@@ -150,7 +149,7 @@ class Summary:
             ],
         }
 
-    def _device_uses(self) -> dict[str, Resource]:
+    def _device_uses(self, now_ms: int) -> dict[str, Resource]:
         """Returns a DeviceUseStatement, named `use/RECORD`, for each listed Device that has none.
         IPS does not allow a Device itself as a section's entry."""
         listed = {it: self.resources[it] for ids, _ in self.sections.values() for it in ids}
@@ -164,10 +163,12 @@ class Summary:
         uses: dict[str, Resource] = {}
         for record, each in listed.items():
             if each.get("resourceType") == "Device" and ("Device", record) not in stated:
-                status = _USE_STATUSES.get(str(each.get("status")))
+                # A statement must have a status and has no code for "unknown", hence the note.
+                status = min(statuses(each), default="unknown")
                 uses[f"use/{record}"] = {
                     "resourceType": "DeviceUseStatement",
-                    "status" if status else "_status": status or _ABSENT,
+                    "status": "active" if is_current(each, now_ms) else "completed",
+                    "note": [{"text": f"Derived from a Device whose status is {status}."}],
                     "subject": {"reference": f"Patient/{self.pseudonyms[0].hex()}"},
                     "_timingDateTime": _ABSENT,
                     "device": {"reference": f"Device/{record}"},

@@ -318,4 +318,5 @@ async def test_each_device_is_listed_through_one_use_statement(harness: Harness)
     by_url = {it["fullUrl"]: it["resource"] for it in reply.document["entry"]}
     listed = [by_url[it["reference"]] for it in sections(reply)["Medical devices"]["entry"]]
     assert {it["resourceType"] for it in listed} == {"DeviceUseStatement"}
-    assert sorted(it.get("status", "") for it in listed) == ["", "active", "completed", "on-hold"]
+    assert sorted(it["status"] for it in listed) == ["active", "active", "completed", "on-hold"]
+    assert str(listed).count("whose status is unknown") == 1
