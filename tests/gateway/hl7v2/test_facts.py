@@ -177,3 +177,14 @@ async def test_message_updates_what_a_fhir_client_wrote(ward: Ward, kind: str) -
     (stored,) = await ward.stored(kind)
     assert status in str(stored.get("status") or stored["verificationStatus"])
     assert NUMBER in stored["identifier"]
+
+
+@pytest.mark.long
+async def test_monitor_keeps_every_reading_of_one_order(ward: Ward) -> None:
+    readings = [
+        f"OBX|1|NM|HR||{it}||||||F|||2023020100{it // 60:02}{it % 60:02}" for it in range(1_560)
+    ]
+    await ward.accept(*(report(1, obr(), *readings[it : it + 120]) for it in range(0, 1_560, 120)))
+    await ward.accept(report(2, obr(), readings[0].replace("|F|", "|C|")))
+    stored = await ward.stored("Observation")
+    assert sorted(each["valueQuantity"]["value"] for each in stored) == list(range(1_560))
