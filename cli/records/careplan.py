@@ -44,6 +44,11 @@ newest first. They give up after this many."""
 LOGGED_CANDIDATES_MAX: Final = 4
 """How many of the author's records a clinician decrypts to find a care plan's text, which the chain
 cites only by a keyed hash. The limit is low because each attempt appears in the access log."""
+_NO_CONTENT: Final = (
+    "this wallet cannot read the plan's content, or the content is not among the last records "
+    f"written before the proposal (a clinician's wallet tries {LOGGED_CANDIDATES_MAX}); "
+    "search for the patient's CarePlan with the FHIR API"
+)
 _UNREADABLE: Final = {403, 404, 410, 413}
 """The HTTP statuses for a record that is denied, unknown, erased or too large."""
 _ANSWERS: Final[dict[Answer, str]] = {
@@ -117,6 +122,7 @@ async def show(session: Session, plan: bytes) -> None:
         "goals": [entry_document(each) async for each in goals],
         "record": None if record is None else record.hex(),
         "document": None if content is None else json.loads(content),
+        "notice": _NO_CONTENT if content is None else None,
     }
     history = column_table(
         found["versions"],
@@ -126,10 +132,7 @@ async def show(session: Session, plan: bytes) -> None:
         responded="answered_ms",
         note="note",
     )
-    shown = (
-        "this wallet cannot read the plan's content, or other records were written between the "
-        "content and the proposal; search for the patient's CarePlan with the FHIR API"
-    )
+    shown = _NO_CONTENT
     if content is not None:
         shown = json.dumps(found["document"], ensure_ascii=False, indent=2)
     head = f"care plan of {latest.organization}, version {latest.version}"

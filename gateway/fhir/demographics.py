@@ -63,23 +63,26 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
     """Returns the demographics in `resource` as of `at_ms`, or None if it is not a Patient."""
     if resource.get("resourceType") != "Patient":
         return None
-    today = instant(at_ms)[:10]
-    valid: dict[str, None] = {}
-    former: dict[str, None] = {}
-    for each in _objects(resource.get("identifier")):
-        number = _number(each)
-        if number is not None:
-            (valid if _is_valid(each, today) else former)[number] = None
+    valid, former = _numbers(resource, at_ms)
     sex = _text(resource.get("gender"))
     return Demographics(
-        tuple(valid)[:NUMBERS_MAX],
-        tuple(former)[:NUMBERS_MAX],
-        _names(resource, "family"),
+        valid[:NUMBERS_MAX],
+        former[:NUMBERS_MAX],
+        _names(resource, "family")[:NAMES_MAX],
         _text(resource.get("birthDate"))[:10],
         sex if sex in _SEXES else "",
-        _names(resource, "given"),
+        _names(resource, "given")[:NAMES_MAX],
         tuple(sorted({_CHOICES.get(each, each) for each in resource} - _BOOKKEEPING)),
     )
+
+
+def excess(patient: dict[str, Value], at_ms: int) -> str | None:
+    """Describes what `patient` has too many of to fit into its demographics, if anything."""
+    if any(len(each) > NUMBERS_MAX for each in _numbers(patient, at_ms)):
+        return f"more than {NUMBERS_MAX} current or former identifiers"
+    if any(len(_names(patient, each)) > NAMES_MAX for each in ("family", "given")):
+        return f"more than {NAMES_MAX} different family or given names"
+    return None
 
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
@@ -194,6 +197,18 @@ def format_number(issuer: str, value: str) -> str:
     return f"{issuer}|{value.strip().replace('|', '%7C')}"
 
 
+def _numbers(patient: dict[str, Value], at_ms: int) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Returns the distinct current and former numbers of `patient` as of `at_ms`."""
+    today = instant(at_ms)[:10]
+    valid: dict[str, None] = {}
+    former: dict[str, None] = {}
+    for each in _objects(patient.get("identifier")):
+        number = _number(each)
+        if number is not None:
+            (valid if _is_valid(each, today) else former)[number] = None
+    return tuple(valid), tuple(former)
+
+
 def _number(identifier: dict[str, Value]) -> str | None:
     value = _text(identifier.get("value")).strip()
     issuer = _text(identifier.get("system"))
@@ -237,7 +252,7 @@ def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
     parts = (each.get(part) for each in _objects(patient.get("name")))
     written = (name for each in parts for name in (each if isinstance(each, list) else (each,)))
     letters = (_letters(_text(each)) for each in written)
-    return tuple(dict.fromkeys(filter(None, letters)))[:NAMES_MAX]
+    return tuple(dict.fromkeys(filter(None, letters)))
 
 
 def _letters(name: str) -> str:

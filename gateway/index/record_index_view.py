@@ -78,7 +78,8 @@ class View:
         return self._search().owners(query, limit, reported=reported)
 
     def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
-        """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`."""
+        """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`.
+        Given an owner's ID in hex, returns those with unindexed references to its records."""
         found = self._rows.all(
             "SELECT r.record FROM terms t JOIN resource r ON r.id = t.id"  # noqa: S608
             f" WHERE t.key = ? AND r.author = ? AND {self._condition('t')} LIMIT ?",

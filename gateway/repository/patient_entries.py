@@ -18,6 +18,7 @@ from gateway.fhir.demographics import (
     Demographics,
     contradictions,
     demographics_of,
+    excess,
     format_number,
 )
 from gateway.fhir.identity import record_id, to_record
@@ -79,6 +80,10 @@ class PatientEntries:
             if each.resource is not None
             and (found := demographics_of(each.resource, self._at_ms)) is not None
         }
+        for each in entries:
+            if each.index in self._people and (extra := excess(each.resource or {}, self._at_ms)):
+                text = f"the Patient has {extra}, which is too many to match; remove unused ones"
+                raise problem(422, "patient.too_many_details", text, each.resource_expression)
         self._entries_by_number: dict[str, list[int]] = {}
         for index, person in self._people.items():
             for number in person.numbers:

@@ -334,7 +334,12 @@ def _query(context: Context, lookup: Lookup) -> Query:
 
 def _matches(context: Context, view: View, query: Query) -> tuple[str, ...]:
     view = view.written_by(context.store.chain.owner)
-    found = view.find(query).matches
+    result = view.find(query)
+    if result.partly_indexed:
+        text = "the condition cannot be checked because a resource has too many values to index"
+        fix = "add a criterion that rules out that resource, such as the patient, or write by id"
+        raise problem(412, "search.partly_indexed", text, "http.condition", fix=fix)
+    found = result.matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
         found = tuple(used) or found

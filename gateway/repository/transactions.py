@@ -411,14 +411,20 @@ class Transaction:
             return
         changed = {each.record for each in changes}
         used = {one for each in changes for one in referenced_records(each.step.resource)}
+        author, limit = self._store.chain.owner, len(changed) + 1
         with self._store.record_index.view(self._context.requester) as view:
             for each in deletions:
-                fhir_id = record_id(each.record)
-                stored = view.referrers(fhir_id, self._store.chain.owner, len(changed) + 1)
+                fhir_id, where = record_id(each.record), each.step.entry.request_expression("url")
+                stored = view.referrers(fhir_id, author, limit)
                 if fhir_id in used or not changed.issuperset(stored):
                     text = "other resources of this organization refer to the resource"
                     fix = "update or delete them first, or in the same transaction"
-                    where = each.step.entry.request_expression("url")
+                    raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
+                possible = view.referrers(owner_of(each.record).hex(), author, limit)
+                if other := next((it for it in possible if it not in changed), None):
+                    name = record_id(other)
+                    text = f"the resource {name} has too many references to rule out this one"
+                    fix = "split, update or delete that resource in the same transaction"
                     raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
 
     def _target_exists(self, state: DecodedState, external: ExternalReference) -> bool:

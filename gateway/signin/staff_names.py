@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.crypto.category import Recipient
+from client.crypto.note import RECIPIENTS_MAX
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.operator_file import OperatorFile, by_principal
@@ -35,8 +36,6 @@ from ledger.state import DecodedState
 _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_NAMESPACE: Final = "staff names"
 NAME_LENGTH_MAX: Final = 200
-PROXIES_MAX: Final = 16
-"""A reader's name is sealed to the patient and to at most this many of the patient's proxies."""
 APPOINTMENTS_SCAN_MAX: Final = 1_024
 """The maximum number of appointments, including ended ones, that are read to find a patient's
 proxies."""
@@ -163,8 +162,14 @@ class ReaderIntroducer:
             for proxy, entry in APPOINTMENT.page(state, each, APPOINTMENTS_SCAN_MAX)
             if is_active(entry, at_ms)
         ]
-        people = dict.fromkeys((*governors, *proxies[:PROXIES_MAX]))
-        found = [(each, queries.principal(state, each)) for each in people]
+        people = list(dict.fromkeys((*governors, *proxies)))
+        if len(people) > RECIPIENTS_MAX:
+            _LOG.warning(
+                "%d of a patient's proxies will not see a reader's name because there are too many "
+                "proxies; the patient can end unused appointments",
+                len(people) - RECIPIENTS_MAX,
+            )
+        found = [(each, queries.principal(state, each)) for each in people[:RECIPIENTS_MAX]]
         return tuple(
             Recipient(each, entry.encryption_key) for each, entry in found if entry is not None
         )

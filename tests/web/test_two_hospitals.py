@@ -162,6 +162,22 @@ def results(app: Page) -> set[str]:
     return {each["code"].get("text") for each in app.evaluate(READ, "Observation")}
 
 
+def test_app_reads_entries_under_more_keys_than_one_consent_holds(
+    devices: Devices, consortium: Consortium, site: tuple[str, str], tmp_path: Path
+) -> None:
+    patient, diary = Patient(consortium, devices), Diary(consortium, devices, site)
+    categories, file = {f"{each:032x}" for each in range(1, 18)}, tmp_path / "result.json"
+    for each in sorted(categories):
+        file.write_text(json.dumps(result(each, patient.id)))
+        patient.run_about(patient.name, "record", "put", file, "--category", each)
+    wait(consortium.wait_for_agreement())
+    app = devices.new()
+    diary.launch(app)
+    open_file(app, consortium.path / "wallets" / f"{patient.name}.wallet", consortium.passphrase)
+    diary.approve(app)
+    assert results(app) >= categories
+
+
 def test_fhirclient_reads_both_hospitals_until_the_patient_disconnects_it(
     devices: Devices, consortium: Consortium, site: tuple[str, str], tmp_path: Path
 ) -> None:

@@ -27,7 +27,8 @@ class Entry(Record, frozen=True, gc=False):
     `own_id` is the id that its author gave it, if any. `texts` and `identifiers` have the values
     for the `:text` and `:identifier` modifiers. `bare` lists parameters whose element exists but
     has no searchable value, and `cut` those whose values were truncated. `targets` has the ids of
-    the records that the resource refers to, even in elements without a search parameter.
+    the records that the resource refers to, even in elements without a search parameter. If there
+    are too many, it has only the owners of the rest, in hex.
     """
 
     type: str

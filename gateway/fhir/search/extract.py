@@ -40,6 +40,7 @@ from gateway.fhir.search.ranges import (
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
 from gateway.fhir.supported import TRAILS
+from ledger.ids import owner_of
 
 _T = TypeVar("_T")
 _Code = tuple[str | None, str]
@@ -179,7 +180,7 @@ class _Extraction:
             dict(sorted(self.quantities.items())),
             tuple(sorted(self.bare)),
             tuple(sorted(self.cut)),
-            referenced_records(resource)[: self.values_max * REFERENCES_FACTOR],
+            _targets(resource, self.values_max * REFERENCES_FACTOR),
         )
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
@@ -499,6 +500,14 @@ def referenced_records(resource: Value) -> tuple[str, ...]:
         urls = attachment_urls(resource)
         texts += [url[url.rindex("Binary/") :] for url in urls if "Binary/" in url]
     return tuple(filter(to_record, {each[1]: None for each in map(relative, texts) if each}))
+
+
+def _targets(resource: Value, limit: int) -> tuple[str, ...]:
+    """Returns the first `limit` records that `resource` refers to, and the owners of the rest."""
+    records = referenced_records(resource)
+    owners = {owner_of(bytes.fromhex(each)).hex() for each in records[limit:]}
+    # The records of one person and of the members have far fewer owners than this.
+    return (*records[:limit], *sorted(owners)[:VALUES_MAX])
 
 
 def _references(parameter: Parameter, values: tuple[Value, ...]) -> Iterator[Reference]:

@@ -399,6 +399,8 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     permit_billing(cli)
     foreign = cli.ok("careplan", "show", plan, "--as", "hospital-b")
     assert (foreign["document"], foreign["versions"][0]["note"]) == (None, None)
+    assert "with the FHIR API" in foreign["notice"]
+    assert theirs["notice"] is None
     assert "this wallet cannot read the plan's content" in cli.output(
         "careplan", "show", plan, "--as", "hospital-b"
     )

@@ -610,6 +610,20 @@ async def test_resend_after_a_lost_database_does_not_undo_an_edit(ward: Ward, wh
     assert (visit["location"][0]["location"]["display"], await values(ward)) == ("East", ["1"])
 
 
+async def test_rejects_a_message_from_before_the_edits_that_are_examined(ward: Ward) -> None:
+    late, hospital = oru(1, pid(), "O1", K="1"), ward.harness.a
+    await ward.accept(late)
+    (found,) = (await hospital.get("/Observation", who="service")).resources
+    for version in range(1, 18):
+        edited, current = found | {"valueString": f"v{version}"}, {"If-Match": f'W/"{version}"'}
+        await hospital.put(f"/Observation/{found['id']}", edited, who="service", headers=current)
+    answer = await ward.send(oru(2, pid(), "O1", K="1"))
+    assert (answer[:2], await values(ward)) == ("AE", ["v17"])
+    tomorrow = datetime.fromtimestamp(ward.harness.clock.now_s + 86_400, UTC).strftime("%Y%m%d")
+    await ward.accept(oru(3, pid(), "O1", K="1").replace(b"20230301", tomorrow.encode()))
+    assert await values(ward) == ["1"]
+
+
 async def test_late_message_waits_for_the_version_that_an_edit_replaced(ward: Ward) -> None:
     await ward.accept(oru(1, pid(), "O1", K="1"))
     hospital = ward.harness.a

@@ -27,15 +27,12 @@ def staff(harness: Harness, tmp_path: Path) -> Path:
 
 
 @pytest.mark.guarantee("P48")
-async def test_reader_is_disclosed_to_the_patient_once(
-    harness: Harness, staff: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: Path) -> None:
     (record,) = await harness.register(b"{}")
-    # The former proxy sorts first, and must not use up the only place.
-    monkeypatch.setattr("gateway.signin.staff_names.PROXIES_MAX", 1)
-    proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(2)]
-    former, guardian = sorted(proxies, key=lambda each: each.principal)
-    for proxy in (guardian, former):
+    # The former proxy sorts first, and must not use up the place of the 31st active one.
+    proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(33)]
+    former, *_, guardian, _ = sorted(proxies, key=lambda each: each.principal)
+    for proxy in proxies:
         builder = harness.builder(harness.anna)
         builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
         assert (await harness.finish(builder)).ok

@@ -74,20 +74,28 @@ function Body({ data: { path, asked }, view: { patient } }) {
     // The ledger treats an empty list as "all", so require a selection.
     if (isLimited && !categories.length) throw new Problem("app.nothing_chosen");
     const keys = await standingKeys(patient, categories);
-    const grant = await patient.grant("permit", asked.app, {
+    const terms = {
       purposes: ["PATRQT"],
       categories,
       valid_until_ms: session.nowMs() + (days ? Number(days) * DAY_MS : VISIT_MS),
-      standing: keys.map(({ key }) => key),
-    });
-    await session.submit([grant], { attachments: keys.map(({ raw }) => raw) });
+    };
+    const granted = [];
     try {
+      // A consent has room for only some keys, so the rest go into more with the same terms.
+      do {
+        const batch = keys.splice(0, STANDING_KEYS_MAX);
+        const standing = batch.map(({ key }) => key);
+        const grant = await patient.grant("permit", asked.app, { ...terms, standing });
+        await session.submit([grant], { attachments: batch.map(({ raw }) => raw) });
+        granted.push({ id: grant.consent });
+      } while (keys.length);
       location.replace(
-        (await session.post(`${path}/approval`, { consent: grant.consent })).redirect,
+        (await session.post(`${path}/approval`, { consent: granted[0].id })).redirect,
       );
     } catch (error) {
+      if (!granted.length) throw error;
       // The user sees a failure, and would not expect a permission to remain.
-      await session.submit(revocations([{ id: grant.consent }])).catch((cause) => {
+      await session.submit(revocations(granted)).catch((cause) => {
         throw new Problem("app.still_permitted", { cause });
       });
       throw error;
@@ -175,7 +183,7 @@ function Parts({ patient }) {
 }
 
 /**
- * Seals the newest keys of what the patient wrote to the gateway, because no hospital can grant
+ * Seals the keys of what the patient wrote to the gateway, because no hospital can grant
  * them. A proxy does not have these keys.
  * @param {Patient} patient @param {string[]} categories Empty means all but the restricted one.
  */
@@ -194,11 +202,10 @@ async function standingKeys(patient, categories) {
     .filter(({ reader, author }) => reader === gateway.id && author === owner)
     .map(({ category, epoch }) => `${category} ${epoch}`);
   const keys = [];
-  for (let age = 0; age < STANDING_KEYS_MAX; age++) {
-    for (const { category, entry } of written) {
-      const key = { category, author: owner, epoch: entry.epoch - age };
-      const isDue = key.epoch >= 0 && !given.includes(`${category} ${key.epoch}`);
-      if (!isDue || keys.length === STANDING_KEYS_MAX) continue;
+  for (const { category, entry } of written) {
+    for (let epoch = entry.epoch; epoch >= 0; epoch--) {
+      if (given.includes(`${category} ${epoch}`)) continue;
+      const key = { category, author: owner, epoch };
       const name = { ...key, owner };
       try {
         const secret = await openCategoryKey(session, name);

@@ -1,7 +1,10 @@
 """A result that reaches a limit continues on another page, or warns that it is incomplete."""
 
+from typing import Any
+
 import pytest
 
+from gateway.fhir.demographics import NAMES_MAX, NUMBERS_MAX
 from gateway.records import reading
 from tests.gateway.fhir.http.test_omitted_records import warnings
 from tests.gateway.http.harness import Harness, observation, transaction
@@ -68,3 +71,48 @@ async def test_everything_ends_a_page_at_the_byte_limit(
             found += [each["id"] for each in reply.resources]
             url = reply.link("next")
         assert sorted(found) == expected
+
+
+async def test_rejects_a_condition_that_needs_unindexed_values(harness: Harness) -> None:
+    liz = f"Patient/{(await harness.liz())[0].hex()}"
+    report = REPORT | {"subject": {"reference": liz}}
+    numbered = report | {"identifier": [{"value": str(each)} for each in range(300)]}
+    assert (await harness.a.post("/DiagnosticReport", numbered)).status == 201
+    path = f"/DiagnosticReport?patient={liz}&identifier=299"
+    reply = await harness.a.put(path, report)
+    assert (reply.status, b"search.partly_indexed" in reply.body) == (412, True)
+    assert (await harness.a.put(f"{path}&status=partial", report)).status == 201
+
+
+async def test_rejects_deleting_the_target_of_an_unindexed_reference(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def create(resource: dict[str, Any]) -> str:
+        kind = resource["resourceType"]
+        return f"{kind}/{(await harness.a.post(f'/{kind}', resource)).document['id']}"
+
+    monkeypatch.setattr("gateway.fhir.search.extract._VALUES_CUT", (1,))
+    liz = f"Patient/{(await harness.liz())[0].hex()}"
+    names = [await create(observation(liz)) for _ in range(10)]
+    results = [{"reference": each} for each in names]
+    report = await create(REPORT | {"subject": {"reference": liz}, "result": results})
+    replies = [await harness.a.ask("DELETE", f"/{each}") for each in names]
+    assert {each.status for each in replies} == {409}
+    assert any(report.split("/")[1].encode() in each.body for each in replies)
+    for each in (await create({"resourceType": "Location"}), report, *names):
+        assert (await harness.a.ask("DELETE", f"/{each}")).status < 300
+
+
+async def test_rejects_a_patient_with_more_details_than_are_matched(harness: Harness) -> None:
+    numbers = [{"system": "urn:example:card", "value": str(it)} for it in range(NUMBERS_MAX + 1)]
+    names = [f"Name{each}" for each in range(NAMES_MAX + 1)]
+    for element, values in (
+        ("identifier", numbers),
+        ("identifier", [each | {"use": "old"} for each in numbers]),
+        ("name", [{"family": each} for each in names]),
+        ("name", [{"given": [each]} for each in names]),
+    ):
+        reply = await harness.a.post("/Patient", {"resourceType": "Patient", element: values})
+        assert (reply.status, b"patient.too_many_details" in reply.body) == (422, True)
+        reply = await harness.a.post("/Patient", {"resourceType": "Patient", element: values[1:]})
+        assert reply.status == 201
