@@ -4,6 +4,7 @@ A `Matcher` chooses from the index, and `is_same_fact` checks its choice against
 content. When in doubt, they keep both facts or reject the message.
 """
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import tzinfo
@@ -200,10 +201,24 @@ def _fitting_orders(sent: Converted, new: Entry, stored: _Entries) -> list[bytes
         return same
     if not sent.fact.amends:
         return [it for it, each in stored.items() if _is_bare(each)]
-    fits = [it for it, e in stored.items() if sent.fact.changes_drug or not _has_other_code(new, e)]
+    fits = [it for it, e in stored.items() if sent.fact.changes_drug or _may_be_same_drug(new, e)]
     if not fits:
         raise Rejected(UNCLEAR)
     return fits
+
+
+def _may_be_same_drug(first: Entry, second: Entry) -> bool:
+    """Returns False if two orders' codes or names conflict. Catalogs add salts, strengths and forms
+    to a drug's name, so it is enough that one name contains the first word of the other."""
+    ours, theirs = _drug_names(first), _drug_names(second)
+    agreements = [one[0] in other or other[0] in one for one in ours for other in theirs]
+    return not _has_other_code(first, second) and (not agreements or any(agreements))
+
+
+def _drug_names(order: Entry) -> list[list[str]]:
+    """Returns the words of each name of the drug, without numbers and short abbreviations."""
+    names = set(order.texts.get("code", ())) - {UNNAMED.casefold()}
+    return [words for each in names if (words := re.findall(r"[^\W\d]{4,}", each))]
 
 
 def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:

@@ -32,8 +32,8 @@ def report(hour: int, *segments: str, person: str = pid()) -> bytes:
     return message("ORU^R01", 60 * hour, person, *segments)
 
 
-def order(minute: int, control: str, drug: str = "") -> bytes:
-    encoded = [f"RXE||{drug}^{drug}^RXNORM"] if drug else []
+def order(minute: int, control: str, drug: str = "", system: str = "RXNORM") -> bytes:
+    encoded = [f"RXE||{drug}^{drug}^{system}"] if drug else []
     return message("RDE^O11", minute, pid(), f"ORC|{control}|7", *encoded)
 
 
@@ -74,6 +74,14 @@ CASES = {
     "reused number": ([*REUSED, order(3, "DC", "a")], "a:stopped b"),
     "either drug": ([*REUSED, order(3, "DC")], UNCLEAR),
     "other drug": ([REUSED[0], order(3, "DC", "b")], UNCLEAR),
+    "other drug, other codes": (
+        [order(1, "NW", "Heparin sodium"), order(2, "DC", "Warfarin sodium", "NDC")],
+        UNCLEAR,
+    ),
+    "same drug, other codes": (
+        [order(1, "NW", "24 HR Metformin 500 MG"), order(2, "DC", "METFORMIN ER", "NDC")],
+        "METFORMIN ER:stopped",
+    ),
     "stopped first": ([order(3, "DC"), REUSED[0], order(4, "NW", "b")], "Unnamed:stopped b"),
     "changed drug": ([REUSED[0], order(2, "XO", "b"), order(3, "DC")], "b:stopped"),
 }
