@@ -198,8 +198,13 @@ def _bundle(context: Context, page: _Page, links: list[Value]) -> Resource:
     }
     if not page.is_whole:
         bundle["meta"] = {"tag": [{"system": "urn:medlock:access", "code": "partial"}]}
+    sees_drugs = context.caller.may("r", "Medication")
     entries: list[Value] = [
-        search_entry(context, to_response_resource(context.store, page.opened[each]), "match")
+        search_entry(
+            context,
+            to_response_resource(context.store, page.opened[each], describes_drug=sees_drugs),
+            "match",
+        )
         for each in page.records
     ]
     entries += warning_entries(context)

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage
+from client.bundle import objects_at
 from client.crypto.content import content_id_of, reference_of
-from client.fhir_json import canonical, parse
+from client.fhir_json import Value, canonical, parse
 from gateway.core.errors import Unreadable
 from gateway.fhir.careplans import (
     citations,
@@ -20,7 +21,7 @@ from gateway.fhir.careplans import (
 )
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
-from gateway.fhir.names import Member, Party, Principal, Resource, source_of
+from gateway.fhir.names import Member, Party, Principal, Resource, extension, source_of
 from gateway.fhir.narrative import sanitize
 from gateway.fhir.patient_links import with_links
 from gateway.records.reading import Opened
@@ -77,8 +78,27 @@ class Parties:
         return Member(member, "" if found is None else found.name)
 
 
-def resource_of(opened: Opened) -> Resource:
-    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR."""
+def with_drug_description(resource: Resource, parts: list[Value]) -> Resource:
+    """Returns `resource` with the nested extensions `parts` as the description of its shared
+    Medication (see `shared_drugs`). An empty list removes the description."""
+    link, described = (
+        resource.get("medicationReference"),
+        extension("shared-medication", extension=parts),
+    )
+    if not isinstance(link, dict):
+        return resource
+    kept: list[Value] = [
+        each for _, each in objects_at(link, ("extension",)) if each.get("url") != described["url"]
+    ]
+    renewed = {name: value for name, value in link.items() if name != "extension"}
+    if kept or parts:
+        renewed["extension"] = [*kept, described] if parts else kept
+    return resource | {"medicationReference": renewed or link}
+
+
+def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
+    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR.
+    `describes_drug` keeps the description of a shared Medication, which not every scope covers."""
     try:
         value = parse(opened.content)
     except InvalidMessage as error:
@@ -88,6 +108,8 @@ def resource_of(opened: Opened) -> Resource:
     # The name "div" can also be written with escapes such as \u0064.
     if b'"div"' in opened.content or b"\\u" in opened.content:
         value = {name: sanitize(each) for name, each in value.items()}
+    if not describes_drug:
+        value = with_drug_description(value, [])
     entry = opened.entry
     source = source_of(entry.organization, entry.actor)
     return with_server_elements(
@@ -95,10 +117,12 @@ def resource_of(opened: Opened) -> Resource:
     )
 
 
-def to_response_resource(store: ResourceStore, opened: Opened) -> Resource:
+def to_response_resource(
+    store: ResourceStore, opened: Opened, *, describes_drug: bool = False
+) -> Resource:
     """Parses a decrypted record and adds ledger data: the patient's response to a CarePlan, or a
     Patient's links to other pseudonyms. Does blocking I/O."""
-    resource = resource_of(opened)
+    resource = resource_of(opened, describes_drug=describes_drug)
     if resource["resourceType"] == "Patient":
         ledger = decoded(store.chain.state)
         owner = owner_of(opened.record)

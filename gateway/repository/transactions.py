@@ -44,6 +44,7 @@ from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
+from gateway.repository.shared_drugs import with_shared_drug
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
@@ -171,6 +172,7 @@ class Transaction:
         async with self._logging_rejections():
             await context.in_thread(partial(self._decide, found))
             await self._check_dangling()
+            await self._describe_shared_drugs()
             self.changes = [await self._with_citation(each) for each in self.changes]
             await self._drop_unchanged()
             sealed = {
@@ -286,6 +288,18 @@ class Transaction:
             kept = await self._context.in_thread(partial(_stored_references, stored))
             missing += [it for it in wanted if (it.type, it.id, it.version) not in kept]
         _reject_unknown(missing)
+
+    async def _describe_shared_drugs(self) -> None:
+        written = {each.record: each.step.resource for each in self.changes}
+        for index, each in enumerate(self.changes):
+            posted = each.step.resource
+            resource = posted and await with_shared_drug(self._context, posted, written)
+            if resource != posted:
+                change = replace(each, content=canonical(resource))
+                if stored := queries.record(self._store.chain.state, each.record):
+                    compare = partial(self._compared_by_size, change, stored)
+                    change = await self._context.in_thread(compare)
+                self.changes[index] = change
 
     async def _with_citation(self, change: _Change) -> _Change:
         """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the

@@ -191,7 +191,7 @@ def test_every_value_type_with_and_without_a_range(page: Page) -> None:
     expect(rows).to_have_count(len(CASES))
     assert rows.evaluate_all(ROWS) == [text for _, text in CASES]
     rows.first.click()
-    page.get_by_text("Details", exact=True).click()
+    section(page, "Test results").get_by_text("Details", exact=True).click()
     expect(page.get_by_text("74.23527345209692 mg")).to_be_visible()
 
 
@@ -288,15 +288,17 @@ def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:
         return {"timing": {"repeat": {"period": 1, "periodUnit": "d"} | more}}
 
     dose = {"doseAndRate": [{"doseQuantity": quantity(15)}]}
-    special = "on a schedule that this page cannot show"
     dosages = [
-        (dose | daily(frequency=2, boundsPeriod={"start": "2020"}), "15 mg, 2 times a day"),
-        (dose | daily(dayOfWeek=["mon"]), f"15 mg, {special}"),
-        (dose | daily(frequency=1, frequencyMax=4), f"15 mg, {special}"),
-        (dose | daily(when=["MORN", "EVE"]), f"15 mg, {special}"),
+        (
+            dose | daily(frequency=2, boundsPeriod={"start": "2020"}),
+            "15 mg, twice a day, from 2020",
+        ),
+        (dose | daily(dayOfWeek=["mon"]), "15 mg, once a day, on Monday"),
+        (dose | daily(frequency=1, frequencyMax=4), "15 mg, 1 to 4 times a day"),
+        (dose | daily(when=["MORN", "EVE"]), "15 mg, every 1 day, in the morning, in the evening"),
         (dose | {"patientInstruction": "with food"}, "15 mg, with food"),
-        ({"doseAndRate": [{"doseRange": limits(1, 2)}]} | daily(), "1 to 2 mg, once a day"),
-        ({"doseAndRate": [{"rateQuantity": quantity(2, "mg/h")}]}, "2 mg/h"),
+        ({"doseAndRate": [{"doseRange": limits(1, 2)}]} | daily(), "1 mg to 2 mg, once a day"),
+        ({"doseAndRate": [{"rateQuantity": quantity(2, "mg/h")}]}, "at 2 mg/h"),
     ]
     show(
         page,
@@ -310,7 +312,9 @@ def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:
         ),
     )
     medicines = section(page, "Medicines")
-    expect(medicines.locator("h3")).to_have_text(["Morphine", "Heparin", "Prescription"])
+    expect(medicines.locator("h3")).to_have_text(
+        ["Morphine", "Heparin", "A medicine whose name is not available"]
+    )
     expect(medicines.locator("dd")).to_have_text([text for _, text in dosages])
 
 
@@ -326,7 +330,7 @@ def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Pa
         allergy("Egg", "clinicalStatus", "resolved"),
         allergy("Nuts", "verificationStatus", "refuted"),
         *map(medicine, ("stopped", "completed", "entered-in-error")),
-        medicine("active", doNotPerform=True),
+        medicine("active", effectivePeriod={"end": "2019"}),
     )
     latex = allergy("Latex", "verificationStatus", "unconfirmed")
     record = show(page, *past, latex, medicine("on-hold"), isWhole=True)

@@ -98,7 +98,7 @@ def denied_asked_and_permitted(people: People) -> None:
 def read_seen_and_revoked(people: People) -> None:
     patient, doctor = people.patient, people.doctor_b
     press(doctor, "Check again")
-    shows(doctor, "Vantongeren", "Blood clotting test (INR): 2.4", "no entry on allergies")
+    shows(doctor, "Vantongeren", "Blood clotting test (INR): 2.4", "no current entry on allergies")
     go(patient, "Who looked")
     shows(patient, "at Hospital B", "for your treatment", "because you said yes")
     press(patient, "Stop their access")

@@ -2,11 +2,11 @@
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
-import { Resource, groupOf } from "../lib/fhir.js";
+import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Failure, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { itemOf } from "../record/summary.js";
+import { applies, itemOf } from "../record/summary.js";
 import { text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
 import { aboutPatient, awaitedMembers, everything, personOf } from "./patients.js";
@@ -24,9 +24,7 @@ function Read({ session, patient, query }) {
   const { whole, load } = useRecord(session, patient, isEmergency ? "ETREAT" : "TREAT");
   const resources = load.data && load.data.resources;
   const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
-  const { allergies, medicines } = Object.groupBy(resources ?? [], (each) =>
-    groupOf(each.resourceType),
-  );
+  const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
   const answer = () =>
     resources
       ? t("clinician.read.answer", {

@@ -3,16 +3,18 @@
  */
 
 import { createContext } from "preact";
-import { useContext } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
+import { dosagesOf, hasEndedStatus, isCurrent } from "../record/current.js";
+import { dosageLines } from "../record/dosage.js";
+import { completeRows, listOf, modifiersIn, rowsOf } from "../record/elements.js";
 import {
   all,
-  amount,
-  between,
   dayOf,
   flagsOf,
   joined,
   limitsOf,
   medicalName,
+  assessmentOf,
   money,
   nameOf,
   plain,
@@ -21,13 +23,14 @@ import {
   texts,
   valueOf,
 } from "../record/values.js";
-import { Details, html } from "./ui.js";
+import { html } from "./ui.js";
 import { t } from "./i18n.js";
 
 /**
  * @typedef {object} RecordContext What the rest of the record says about a resource.
  * @property {import("../record/values.js").Person} person
- * @property {(resource: any, path: string) => any} follow Returns the target of a reference.
+ * @property {(resource: any, link: any) => any} follow Returns the target of a Reference in
+ *   `resource`, or of the one at a path.
  * @property {Map<any, string>} [authors] The author of each resource.
  */
 
@@ -74,7 +77,7 @@ export const GROUPS = {
   personal: ["Patient", "RelatedPerson"],
   rest: [],
 };
-const ONE_TIME = ["Immunization", "Procedure"];
+const ONE_TIME = ["Immunization", "Procedure", "FamilyMemberHistory"];
 const BILLS = ["Claim", "ClaimResponse", "ExplanationOfBenefit", "Invoice"];
 const CONCEPTS = ["code", "medicationCodeableConcept", "vaccineCode", "type", "description"];
 const DATES = [
@@ -97,8 +100,22 @@ const DATES = [
   "sent",
   "timestamp",
 ];
-/** The elements of a schedule that `howOften` can state or omit without changing its meaning. */
-const SIMPLE_SCHEDULE = /^(frequency|period|periodUnit|bounds.*|id)$/;
+const SHARED_DRUG = "urn:medlock:extension:shared-medication";
+/** The elements that an entry's title, badges and facts state. */
+const STATED =
+  /^((clinicalS|verificationS|s)tatus|doNotPerform|medicationReference|dosage(Instruction)?|value[A-Z].*|component|referenceRange|interpretation|dataAbsentReason|serviceProvider|birthDate|address|telecom|note|modifierExtension)$/;
+/** The elements that are only in an entry's details. Any other element is shown at once. */
+const MINOR = [
+  ...["meta", "text", "language", "contained", "identifier", "masterIdentifier", "groupIdentifier"],
+  ...["subject", "patient", "encounter", "context", "category", "class", "basedOn", "insurance"],
+  ...["issued", "recordedDate", "recorder", "requester", "performer", "participant", "author"],
+  ...["custodian", "managingOrganization", "location", "careTeam", "primarySource"],
+  ...["content", "presentedForm", "contentType", "data", "securityContext", "photo"],
+];
+/** The `intent` and `priority` that go without saying. */
+const USUAL = ["order", "routine"];
+/** The types whose other elements are all minor. */
+const PAPERWORK = [...BILLS, "AuditEvent", "Bundle", "Provenance"];
 /** Any other status changes a resource's meaning, so it is shown even without a translation. */
 const USUAL_STATUSES = [
   "active",
@@ -124,50 +141,30 @@ export function marksOf(resource, { person } = ALONE) {
   return [...new Set(parts.flatMap((part) => flagsOf(part, limitsOf(part, person, written))))];
 }
 
-/** Formats a Timing, for example as "twice a day". @param {any} timing */
-function howOften(timing) {
-  const { frequency = 1, period } = timing?.repeat ?? {};
-  if (!Object.keys(timing?.repeat ?? {}).every((name) => SIMPLE_SCHEDULE.test(name)))
-    return joined(", ", nameOf(timing.code), t("fhir.special_schedule"));
-  if (typeof frequency !== "number" || typeof period !== "number") return nameOf(timing?.code);
-  const every = plain("every", text(timing, "repeat.periodUnit"), { count: period });
-  return every && `${t("fhir.times", { count: frequency })} ${every}`;
-}
+/** Returns a status code that has a translation, or else its text. @param {any} resource */
+const statusAt = (resource, /** @type {string} */ name) =>
+  texts(resource, `${name}.coding.code`).find(
+    (it) => plain("statuses", it) || USUAL_STATUSES.includes(it),
+  ) ?? text(resource, name, `${name}.text`, `${name}.coding.display`, `${name}.coding.code`);
 
-/** @param {any} dosage */
-const dosageOf = (dosage) =>
-  text(dosage, "text") ||
-  joined(
-    ", ",
-    ...["dose", "doseAndRate.doseQuantity", "doseAndRate.doseRange", "doseAndRate.rateQuantity"]
-      .flatMap((path) => all(dosage, path))
-      .map((dose) => amount(dose) || between(dose)),
-    howOften(dosage?.timing),
-    dosage?.asNeededBoolean || dosage?.asNeededCodeableConcept ? t("fhir.as_needed") : "",
-    text(dosage, "patientInstruction"),
-  );
+/** Returns whether only a medicine's dates say that it has ended. @param {any} resource */
+const hasRunOut = (resource) =>
+  GROUPS.medicines.includes(resource?.resourceType) &&
+  !hasEndedStatus(resource) &&
+  !isCurrent(resource);
 
 /**
  * Returns the statuses that change a resource's meaning, such as stopped or ruled out.
  * @param {any} resource
  */
 export const statusesOf = (resource) =>
-  ["status", "clinicalStatus.coding.code", "verificationStatus.coding.code"]
-    .map((path) => text(resource, path))
+  ["status", "clinicalStatus", "verificationStatus"]
+    .map((name) => statusAt(resource, name))
+    .concat(hasRunOut(resource) ? "ended" : "")
     .concat(resource?.doNotPerform ? "do-not-perform" : "")
     .filter((code) => code && !USUAL_STATUSES.includes(code))
     .filter((code) => code !== "completed" || !ONE_TIME.includes(resource.resourceType))
     .map((code) => plain("statuses", code) || code);
-
-/** @param {any} step */
-const stepOf = (step) =>
-  joined(
-    ", ",
-    nameOf(step?.code),
-    text(step, "description"),
-    text(step, "scheduledString") || howOften(step?.scheduledTiming),
-    ...statusesOf(step),
-  );
 
 /** @param {string} kind A resource type. */
 export const groupOf = (kind) =>
@@ -193,24 +190,101 @@ export const grouped = (items, kindOf) =>
 export const titleOf = ({ kind, code, title }) =>
   plain("codes", code) || title || plain("kinds", kind) || t("fhir.entry");
 
+/** Returns the target of a reference in `resource`. @param {any} resource @param {any} link */
+export const targetOf = (resource, link, { follow } = ALONE) =>
+  all(resource, "contained").find((each) => `#${text(each, "id")}` === link?.reference) ??
+  follow(resource, link);
+
+/**
+ * Returns the Medication that a resource refers to. A hospital's shared Medication is not in the
+ * patient's record, so the gateway describes it in the reference.
+ * @param {any} resource @param {RecordContext} around
+ */
+function medicineOf(resource, around) {
+  const target = targetOf(resource, resource?.medicationReference, around);
+  if (target?.resourceType === "Medication") return target;
+  const copy = all(resource, "medicationReference.extension").find((it) => it?.url === SHARED_DRUG);
+  /** @param {any} parent @param {string} url */
+  const parts = (parent, url) => all(parent, "extension").filter((each) => each?.url === url);
+  return {
+    code: parts(copy, "code")[0]?.valueCodeableConcept,
+    form: parts(copy, "form")[0]?.valueCodeableConcept,
+    ingredient: parts(copy, "ingredient").map((each) => ({
+      itemCodeableConcept: parts(each, "itemCodeableConcept")[0]?.valueCodeableConcept,
+      strength: parts(each, "strength")[0]?.valueRatio,
+    })),
+  };
+}
+
+/** @param {any} value @param {string} path */
+const namesAt = (value, path) => joined(", ", ...new Set(all(value, path).map(nameOf)));
+
+/** @param {any} medicine */
+const drugName = (medicine) =>
+  nameOf(medicine?.code) || namesAt(medicine, "ingredient.itemCodeableConcept");
+
 /** Returns what a resource is about, without its value. @param {any} resource */
-export function subjectOf(resource, { follow } = ALONE) {
+export function subjectOf(resource, around = ALONE) {
   const kind = text(resource, "resourceType");
   const [name] = all(resource, "name");
   // A bill's type is only an insurer's code, such as "institutional".
   const [concept] = BILLS.includes(kind) ? [] : CONCEPTS.flatMap((path) => all(resource, path));
-  const medicine =
-    all(resource, "contained").find(
-      (each) => `#${text(each, "id")}` === text(resource, "medicationReference.reference"),
-    ) ?? follow(resource, "medicationReference");
   const title =
+    (kind === "FamilyMemberHistory" &&
+      joined(": ", nameOf(resource.relationship), namesAt(resource, "condition.code"))) ||
     text(resource, "title", "name", "name.text", "medicationReference.display") ||
     (kind === "Bundle" ? text(resource, "entry.resource.title") : "") ||
     joined(" ", ...texts(name, "given"), text(name, "family")) ||
     nameOf(concept) ||
-    (medicine?.resourceType === "Medication" && nameOf(medicine.code)) ||
+    namesAt(resource, "reaction.substance") ||
+    drugName(kind === "Medication" ? resource : medicineOf(resource, around)) ||
+    (resource?.medicationReference && t("fhir.unnamed_medicine")) ||
     (kind === "CarePlan" ? medicalName(all(resource, "category")[0]) : "");
   return titleOf({ kind, code: "", title });
+}
+
+/** Names the target of a reference in `resource`. @param {any} resource @param {any} link */
+export function targetName(resource, link, around = ALONE) {
+  const target = targetOf(resource, link, around);
+  if (!target) return text(link, "display", "identifier.value");
+  const value = isVoid(target) ? "" : valueOf(target);
+  return joined(", ", joined(": ", subjectOf(target, around), value), ...statusesOf(target));
+}
+
+/** Vendors attach unnamed links to their own departments to every entry. @param {any} extension */
+const isMinorExtension = (extension) =>
+  text(extension, "url").startsWith("urn:medlock:") ||
+  (extension?.valueReference && !extension.valueReference.display);
+
+/**
+ * Returns the rows for every element that is neither minor nor stated by `describe`.
+ * @param {any} resource @param {RecordContext} around @param {string[]} said The texts so far.
+ */
+function otherRows(resource, around, said) {
+  const kind = text(resource, "resourceType");
+  const group = groupOf(kind);
+  /** @param {any} element */
+  const rows = (element) => rowsOf(element, (link) => targetName(resource, link, around));
+  /** @param {any} source */
+  const major = (source) =>
+    Object.fromEntries(
+      Object.entries(source ?? {}).filter(
+        ([name, value]) => !MINOR.includes(name) && !STATED.test(name) && !USUAL.includes(value),
+      ),
+    );
+  const shown = PAPERWORK.includes(kind) ? {} : major(resource);
+  if (group === "personal") delete shown.extension;
+  else shown.extension &&= all(resource, "extension").filter((it) => !isMinorExtension(it));
+  // The line below the title has the day. For a result or a dose that was given, the time matters.
+  const dated = DATES.find((path) => text(resource, path)) ?? "";
+  if (!dated.startsWith("effective") || !dateOf(resource).includes("T")) delete shown[dated];
+  if (group === "allergies") shown.category = resource.category;
+  const isUnnamed =
+    [t("fhir.entry"), plain("kinds", kind)].includes(said[0]) && !PAPERWORK.includes(kind);
+  if (resource?.text?.status === "additional" || isUnnamed) shown.text = resource?.text;
+  return [major(medicineOf(resource, around)), shown, { extension: modifiersIn(resource) }]
+    .flatMap(rows)
+    .filter(([, values]) => !values.every((each) => said.includes(String(each))));
 }
 
 /**
@@ -244,24 +318,21 @@ export function describe(resource, around = ALONE) {
       ? ""
       : valueOf(resource, isExact) || money(total?.amount ?? total ?? resource?.totalGross),
   );
+  /** @param {string} name @param {(element: any) => string} format */
+  const withParts = (name, format) => [
+    ...at(name).map(format),
+    ...at("component").flatMap((part) =>
+      all(part, name).map((each) => joined(": ", nameOf(part.code), format(each))),
+    ),
+  ];
   const facts = {
     description: [text(resource, "description", "conclusion", "detail", "payload.contentString")],
-    range: at("referenceRange")
-      .map(rangeOf)
-      .concat(
-        at("component").flatMap((part) =>
-          all(part, "referenceRange").map((each) => joined(": ", nameOf(part.code), rangeOf(each))),
-        ),
-      ),
-    assessment: at("interpretation").map(medicalName),
-    absent: at("dataAbsentReason").map(nameOf),
+    range: withParts("referenceRange", rangeOf),
+    assessment: withParts("interpretation", assessmentOf),
+    absent: withParts("dataAbsentReason", nameOf),
     provider: [providerOf(resource, around)],
     paid: at("payment.amount").map(money),
-    reaction: at("reaction.manifestation").map(nameOf),
-    dosage: ["dosageInstruction", "dosage"].flatMap(at).map(dosageOf),
-    steps: [...at("activity.detail").map(stepOf), ...texts(resource, "activity.reference.display")],
-    goals: texts(resource, "goal.display"),
-    reason: at("reasonCode").map(nameOf),
+    dosage: dosageLines(dosagesOf(resource)),
     born: [dayOf(text(resource, "birthDate"))],
     address: at("address").map((each) =>
       joined(", ", ...["line", "postalCode", "city"].flatMap((path) => texts(each, path))),
@@ -279,6 +350,7 @@ export function describe(resource, around = ALONE) {
     warnings: [
       ...(resource?.criticality === "high" ? [t("fhir.critical")] : []),
       ...marksOf(resource, around),
+      ...(modifiersIn(resource).length ? [t("fhir.modified")] : []),
     ],
     facts,
     details,
@@ -291,36 +363,30 @@ export const Badges = ({ warnings, resource }) => [
   statusesOf(resource).map((status) => html`<span class="badge warning">${status}</span>`),
 ];
 
-/** Lists the facts that have a value, or returns false. @param {Record<string, string[]>} facts */
-function factList(facts) {
-  const known = Object.entries(facts).filter(([, values]) => values.some(Boolean));
-  return (
-    known.length > 0 &&
-    html`<dl>
-      ${known.map(
-        ([fact, values]) =>
-          html`<dt>${t(`fhir.facts.${fact}`)}</dt>
-            ${values.filter(Boolean).map((value) => html`<dd>${value}</dd>`)}`,
-      )}
-    </dl>`
-  );
-}
-
 /**
  * Renders one resource, for use below a level 2 heading.
  * @param {{resource: any, source?: string}} props
  */
 export function Resource({ resource, source = "" }) {
-  const { kind, title, warnings, facts, details } = describe(resource, useContext(Around));
+  const around = useContext(Around);
+  const [isOpen, setOpen] = useState(false);
+  const { kind, title, warnings, facts, details } = describe(resource, around);
   const noun = plain("kinds", kind);
-  const more = factList(details);
+  /** @param {Record<string, string[]>} lists @returns {import("../record/elements.js").Row[]} */
+  const labeled = (lists) =>
+    Object.entries(lists).map(([name, values]) => [t(`fhir.facts.${name}`), values]);
+  const said = [subjectOf(resource, around), ...Object.values(facts).flat()];
   return html`<div class="resource">
     <h3>${title}</h3>
     <${Badges} ...${{ warnings, resource }} />
     <p class="muted">
       ${joined(" · ", title.startsWith(noun) ? "" : noun, dayOf(dateOf(resource)), source)}
     </p>
-    ${factList(facts)} ${more && html`<${Details}>${more}<//>`}
+    ${listOf([...labeled(facts), ...otherRows(resource, around, said)])}
+    <details class="no-print" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
+      <summary>${t("app.details")}</summary>
+      ${isOpen && listOf([...labeled(details), ...completeRows(resource)])}
+    </details>
   </div>`;
 }
 

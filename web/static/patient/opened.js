@@ -14,7 +14,7 @@ import { OpenedEntry } from "./entry.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
 
-const ON_HOME = [...GROUPS.allergies, ...GROUPS.medicines, "Observation", "Patient"];
+const ON_HOME = [...GROUPS.allergies, ...GROUPS.medicines, "Observation", "Specimen", "Patient"];
 /** These can be very large. Unless the list included them, they are fetched when they are shown. */
 const FILES = ["", "Binary", "DocumentReference", "Media"];
 const RESULTS_ON_HOME = 5;

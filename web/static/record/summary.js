@@ -4,6 +4,7 @@ import { useMemo, useState } from "preact/hooks";
 import { Around, dateOf, groupOf, subjectOf } from "../lib/fhir.js";
 import { Button, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { isCurrent } from "./current.js";
 import { dayOf, text, texts } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 
@@ -22,8 +23,6 @@ import { dayOf, text, texts } from "./values.js";
 const SHOWN_MORE = 50;
 /** The page does not look inside these types, which may also name an allergy. */
 const OPAQUE = ["", "Binary", "Bundle", "Composition", "DocumentReference"];
-const ENDED_ALLERGY = ["inactive", "resolved", "refuted", "entered-in-error"];
-const ENDED_MEDICINE = /^(completed|stopped|cancelled|declined|entered-in-error|not-.+|draft)$/;
 
 /**
  * @param {string} id @param {string} author @param {number} writtenMs @param {any} resource
@@ -41,15 +40,8 @@ export function itemOf(id, author, writtenMs, resource, label) {
 export const newestFirst = (items) =>
   items.toSorted((a, b) => b.ms - a.ms || b.writtenMs - a.writtenMs);
 
-/** Returns whether an allergy or a medicine may still apply. @param {Item} item */
-function isCurrent({ kind, resource }) {
-  if (kind === "AllergyIntolerance")
-    return ["clinicalStatus", "verificationStatus"]
-      .flatMap((path) => texts(resource, `${path}.coding.code`))
-      .every((code) => !ENDED_ALLERGY.includes(code));
-  if (kind === "Medication" || resource?.doNotPerform) return false;
-  return !ENDED_MEDICINE.test(text(resource, "status"));
-}
+/** A Medication only describes a product, so it never applies by itself. @param {Item} item */
+export const applies = ({ kind, resource }) => kind !== "Medication" && isCurrent(resource);
 
 /** @param {Item[]} items @returns {import("../lib/fhir.js").RecordContext} */
 function contextOf(items) {
@@ -66,8 +58,10 @@ function contextOf(items) {
   return {
     authors,
     person: { gender: agreed("gender"), birthDate: agreed("birthDate") },
-    follow(resource, path) {
-      const reference = text(resource, `${path}.reference`).replace(/\/_history\/.*/, "");
+    follow(resource, link) {
+      const written =
+        typeof link === "string" ? text(resource, `${link}.reference`) : text(link, "reference");
+      const reference = written.replace(/\/_history\/.*/, "");
       const [id, type] = reference.split(/[/:]/).reverse();
       if (!type) return undefined;
       const [found, other] = (byOwnId.get(`${authors.get(resource)}/${id}`) ?? []).filter(
@@ -134,11 +128,11 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, children })
   /** @param {string} group */
   function card(group) {
     const own = newestFirst(items.filter((item) => item.group === group && !item.error));
-    const [current, past] = [own.filter(isCurrent), own.filter((item) => !isCurrent(item))];
+    const [current, past] = [own.filter(applies), own.filter((item) => !applies(item))];
     const none = isLoading ? "still_opening" : isKnown ? `no_${group}` : "none_seen";
     return html`<section class="card entries">
       <h2>${t(`fhir.groups.${group}`)}</h2>
-      ${current.length > 0 && html`<${Entries} items=${current} Entry=${Entry} first=${SHOWN_MORE} />`}
+      ${current.length > 0 && html`<${Entries} items=${current} Entry=${Entry} first=${Infinity} />`}
       ${(isLoading || !current.length) && html`<p>${t(`record.${none}`)}</p>`}
       ${
         past.length > 0 &&

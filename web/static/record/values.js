@@ -77,6 +77,12 @@ export function nameOf(concept) {
   return known || (code && t("fhir.unnamed", { code }));
 }
 
+/** Names a laboratory's interpretation, such as "Resistant". @param {any} concept */
+export const assessmentOf = (concept) =>
+  medicalName(concept) ||
+  plain("terms", text(concept, "coding.code")) ||
+  text(concept, "coding.code");
+
 /** Identifies a test. A local code, or "unknown", may stand for several. @param {any} part */
 export const testOf = (part) =>
   codeOf(part?.code).match(/^(loinc|sct)-\d[\d-]+$/)?.[0] ??
@@ -90,7 +96,7 @@ const power = (exponent) =>
  * Formats a decimal without rounding. Digits are not grouped, because "1,025" could be misread.
  * @param {any} value
  */
-function decimal(value) {
+export function decimal(value) {
   if (!Number.isFinite(value)) return "";
   const [digits, exponent] = String(value).split("e");
   return joined(" × ", digits.replace(".", number(1.5)[1]), exponent && power(exponent));

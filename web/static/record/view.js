@@ -5,7 +5,7 @@ import { Around, Badges, GROUPS, subjectOf } from "../lib/fhir.js";
 import { Details, Field, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { Results, isResult } from "./results.js";
-import { Entries, Fold, Paged, Summary, newestFirst } from "./summary.js";
+import { Entries, Fold, Paged, Summary, applies, newestFirst } from "./summary.js";
 import { dayOf, joined, plain } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {RecordContext} from "../lib/fhir.js" */
@@ -16,6 +16,8 @@ const NO_FILTER = { search: "", group: "", author: "", from: "", to: "" };
 const SHOWN_FIRST = 5;
 /** A record with more entries collapses its less important sections. */
 const UNFOLDED_MAX = 25;
+/** The current entries of these types come first in their section, and are all shown. */
+const LASTING = ["Condition", "Flag", "DetectedIssue", "Device", "DeviceUseStatement"];
 /** The paths that lead from an entry to its visit. */
 const TO_VISIT = ["encounter", "context", "context.encounter", "item.encounter"];
 
@@ -89,7 +91,13 @@ function Browser({ items, Entry, isFlat }) {
           own.filter((item) => !isResult(item)),
         ),
       ];
-    if (name !== "visits" || !own.length) return list(heading, own, name !== "conditions");
+    if (["conditions", "treatments"].includes(name)) {
+      const { current = [], other = [] } = Object.groupBy(own, (item) =>
+        LASTING.includes(item.kind) && applies(item) ? "current" : "other",
+      );
+      return list(heading, [...current, ...other], false, current.length);
+    }
+    if (name !== "visits" || !own.length) return list(heading, own);
     return html`<section class="card entries visits">
       <h2>${heading}</h2>
       <${Paged} items=${own} first=${2 * SHOWN_FIRST}>
@@ -98,11 +106,11 @@ function Browser({ items, Entry, isFlat }) {
     </section>`;
   }
   /** @param {string} heading @param {Item[]} items */
-  function list(heading, items, isMinor = true) {
+  function list(heading, items, isMinor = true, currentCount = 0) {
     const title = html`<h2>${heading}</h2>`;
     const entries = html`<${Entries}
       ...${{ items, Entry }}
-      first=${isFlat ? Infinity : SHOWN_FIRST}
+      first=${isFlat ? Infinity : currentCount + SHOWN_FIRST}
     />`;
     const isFolded = isMinor && !isFlat && !isFiltered && readable.length > UNFOLDED_MAX;
     if (!items.length) return null;

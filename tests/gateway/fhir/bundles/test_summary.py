@@ -197,6 +197,10 @@ async def test_names_a_drug_that_is_not_indexed_yet_or_says_that_it_cannot(
     narrow = await harness.b.get(path, scope="system/Patient.rs system/MedicationRequest.rs")
     assert b"Warfarin" not in narrow.body
     assert "(not available to the reader)" in texts(narrow)["Medications"]
+    path = path.replace("$summary", "$everything")
+    assert b"Warfarin" in (await harness.b.get(path)).body
+    narrow = await harness.b.get(path, scope="system/Patient.rs system/MedicationRequest.rs")
+    assert (narrow.status, b"Warfarin" in narrow.body) == (200, False)
 
 
 async def test_references_to_other_types_do_not_crowd_out_a_drug(
