@@ -3,6 +3,7 @@
 The values depend only on a fixed seed. The dates count back from `now`, so they stay recent.
 """
 
+import base64
 import datetime as dt
 import json
 import random
@@ -67,6 +68,16 @@ _PRESSURES: Final = (
 _VISITS: Final = 6
 _AT_HOSPITAL_B: Final = (2, 4)
 _DAYS_BETWEEN_VISITS: Final = 365
+_LETTER: Final = b"""Dear colleague,
+
+We treated Elena Marsh today for an attack of gout in her right foot.
+
+She will take prednisone 40 mg once a day for three days, then 20 mg for
+three days, then 10 mg for three days. Prednisone raises blood sugar, so
+she will test hers daily. Please check her uric acid in four weeks.
+
+Department of Medicine, Hospital A
+"""
 
 
 def bundle(resources: list[Resource]) -> bytes:
@@ -107,6 +118,36 @@ def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[R
             when = now - dt.timedelta(days=6 + (_VISITS - 1 - number) * _DAYS_BETWEEN_VISITS)
             visit, *results = _visit(subject, hospital, when, number, (*_LABORATORY, _WEIGHT))
             yield from (visit, *results, _bill(visit, 96.5 + 7 * number))
+
+
+def gout_attack(patient: Resource, now: dt.datetime) -> Iterator[Resource]:
+    """Yields a tapering prescription and a discharge letter for the demo patient."""
+    daily = {"frequency": 1, "period": 1, "periodUnit": "d"}
+    yield _resource(
+        "MedicationRequest",
+        status="active",
+        intent="order",
+        medicationCodeableConcept=_concept(_RXNORM, "8640", "Prednisone"),
+        subject=reference(patient),
+        authoredOn=now.date().isoformat(),
+        dosageInstruction=[
+            {
+                "sequence": step,
+                "timing": {"repeat": {"boundsDuration": _quantity(3, "d"), **daily}},
+                "doseAndRate": [{"doseQuantity": _quantity(dose, "mg")}],
+            }
+            for step, dose in enumerate((40, 20, 10), 1)
+        ],
+    )
+    letter = {"contentType": "text/plain", "data": base64.b64encode(_LETTER).decode()}
+    yield _resource(
+        "DocumentReference",
+        status="current",
+        type=_concept(_LOINC, "18842-5", "Discharge summary"),
+        subject=reference(patient),
+        date=now.isoformat(timespec="seconds"),
+        content=[{"attachment": letter}],
+    )
 
 
 def _visit(

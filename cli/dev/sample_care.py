@@ -15,7 +15,7 @@ from client.wallets.wallet import card
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import EmergencyClose
 from testnet.network import READY_S
-from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
+from testnet.patients import PEOPLE, Person, bundle, gout_attack, history_at, records_of
 
 
 async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
@@ -58,7 +58,13 @@ async def _register(
         return []
     now, hospital = dt.datetime.now(dt.UTC), people[0].hospital
     session = await users.session(hospital, hospital)
-    raw = bundle([each for person in people for each in records_of(person, now)])
+    resources = []
+    for person in people:
+        records = records_of(person, now)
+        resources += records
+        if person == PEOPLE[0]:
+            resources += gout_attack(records[0], now)
+    raw = bundle(resources)
     return list((await session.api.write_record(raw, demo_wallet=with_keys)).records)
 
 

@@ -82,7 +82,7 @@ def test_record_uses_everyday_words_and_downloads_with_exact_decimals(patient: P
     base, reference = url.rsplit("/", 2)[0], entries[url]["encounter"]["reference"]
     assert entries[f"{base}/{reference}"]["resourceType"] == "Encounter"
     with page.expect_download() as saved:
-        press(page, "Save the file")
+        press(page, "Open the document")
     assert saved.value.path().read_bytes() == scan
     assert saved.value.suggested_filename.endswith(".bin")
     press(page, "Deutsch")

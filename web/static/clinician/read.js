@@ -1,27 +1,32 @@
 /** Shows a patient's record to a clinician, with allergies and medications first. */
 
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
+import { createContext } from "preact";
+import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { NoteField, patientOf, submitWithNote, useSuccess } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Failure, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
 import { aboutPatient, awaitedMembers, everything, personOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
+/** @import {FileProps} from "../record/files.js" */
 /** @import {Item} from "../record/summary.js" */
 /** @import {Found, PatientProps} from "./patients.js" */
 
 const ASKED_DAYS = [30, 7, 365];
+const BinaryReader = createContext(/** @type {FileProps["read"] | null} */ (null));
 
 export default aboutPatient(Read);
 
 /** @param {PatientProps} props */
 function Read({ session, patient, query }) {
   const isEmergency = query.purpose === "ETREAT";
-  const { whole, load } = useRecord(session, patient, isEmergency ? "ETREAT" : "TREAT");
+  const purpose = isEmergency ? "ETREAT" : "TREAT";
+  const { whole, load } = useRecord(session, patient, purpose);
   const resources = load.data && load.data.resources;
   const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
   const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
@@ -38,6 +43,13 @@ function Read({ session, patient, query }) {
     html`<a class="button ${kind}" href=${href(`clinician/${page}`, { patient })}
       >${t(`clinician.${page}.nav`)}</a
     >`;
+  /** @param {string} id @param {string} [version] */
+  async function readBinary(id, version) {
+    // A link must not make another patient's file appear in this record.
+    if (!resources?.some((each) => patientOf(each.id) === patientOf(id))) return null;
+    const path = `/fhir/R4/Binary/${id}${version ? `/_history/${version}` : ""}?_format=json`;
+    return session.get(path, { headers: { "Purpose-Of-Use": purpose } });
+  }
   const outcome = whole.error instanceof Problem ? whole.error.document : {};
   const outcomes = [...(load.data?.outcomes ?? []), outcome];
   const ask = html`<${Ask} session=${session} patient=${patient} />`;
@@ -70,7 +82,9 @@ function Read({ session, patient, query }) {
       </section>`
     }
     ${items && whole.error && html`<${Failure} error=${whole.error} retry=${whole.reload} />`}
-    ${items && html`<${RecordView} items=${items} total=${load.data?.total} Entry=${Entry} />`}
+    <${BinaryReader.Provider} value=${readBinary}>
+      ${items && html`<${RecordView} items=${items} total=${load.data?.total} Entry=${Entry} />`}
+    <//>
     ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
   `;
 }
@@ -110,7 +124,8 @@ function itemFor(session, resource) {
 
 /** @param {{item: Item}} props */
 const Entry = ({ item: { resource, author } }) =>
-  html`<${Resource} resource=${resource} source=${t("patient.record.source", { author })} />`;
+  html`<${Resource} resource=${resource} source=${t("patient.record.source", { author })} />
+    <${Files} resource=${resource} read=${useContext(BinaryReader)} />`;
 
 /** @param {{session: Session, patient: string}} props */
 function Ask({ session, patient }) {

@@ -389,9 +389,3 @@ export function Resource({ resource, source = "" }) {
     </details>
   </div>`;
 }
-
-/** Returns the files embedded in a resource. `data` is base64. @param {any} resource */
-export const filesOf = (resource) =>
-  [resource, ...all(resource, "content.attachment"), ...all(resource, "presentedForm")]
-    .map((each) => ({ type: text(each, "contentType"), data: text(each, "data") }))
-    .filter((file) => file.data);

@@ -1,0 +1,136 @@
+/**
+ * Opens a document. Its bytes, media type and URL are untrusted, so it reaches the page only as
+ * text or pixels. The browser never navigates to it, because a blob URL has the app's origin.
+ */
+
+import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { fromBase64url } from "../lib/bytes.js";
+import { Around } from "../lib/fhir.js";
+import { Problem } from "../lib/problems.js";
+import { Button, download, html } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { text } from "./values.js";
+/** @import {Bytes} from "../lib/bytes.js" */
+/** @import {FileProps} from "./files.js" */
+
+/** Any other type is saved as `.bin`, so that a double click does not run it. */
+const EXTENSIONS = new Map([
+  ["application/dicom", "dcm"],
+  ["application/pdf", "pdf"],
+  ["application/rtf", "rtf"],
+  ["application/vnd.openxmlformats-officedocument.wordprocessingml.document", "docx"],
+  ["audio/mpeg", "mp3"],
+  ["image/bmp", "bmp"],
+  ["image/gif", "gif"],
+  ["image/jpeg", "jpg"],
+  ["image/png", "png"],
+  ["image/tiff", "tif"],
+  ["image/webp", "webp"],
+  ["text/plain", "txt"],
+  ["text/rtf", "rtf"],
+  ["video/mp4", "mp4"],
+]);
+const IMAGE = /^image\/(bmp|gif|jpeg|png|webp)$/;
+const TEXT = /^(text\/(?!rtf)|application\/(.+\+)?(json|xml)$)/;
+const HTML = ["text/html", "application/xhtml+xml"];
+const BINARY = /(?:^|\/)Binary\/([0-9a-f]{64})(?:\/_history\/(\d+))?$/;
+/** Laying out a longer text would freeze the page. */
+const TEXT_BYTES_MAX = 1 << 20;
+
+/** @param {FileProps & {file: any}} props `file` is an Attachment or a Binary in `resource`. */
+export function Document({ file, resource, read }) {
+  const { follow } = useContext(Around);
+  const [opened, setOpened] = useState(
+    /** @type {{view: unknown, save: () => void} | null} */ (null),
+  );
+  useLayoutEffect(() => setOpened(null), [file.data, file.url]);
+  const title = text(file, "title");
+
+  async function source() {
+    if (file.data) return file;
+    const [, id, version] = file.url.match(BINARY) ?? [];
+    if (id) return read(id, version);
+    // The command line keeps an author's own IDs.
+    const isOwn = /^(urn:uuid:|Binary\/)[^/]+$/.test(file.url);
+    return isOwn && follow(resource, { reference: file.url });
+  }
+  async function open() {
+    const found = await source();
+    if (!found?.data) throw new Problem("content.elsewhere");
+    const bytes = bytesOf(found.data);
+    const declared = (text(found, "contentType") || text(file, "contentType")).toLowerCase();
+    const type = declared.split(";")[0].trim();
+    const save = () => download(`medlock-document.${EXTENSIONS.get(type) ?? "bin"}`, bytes);
+    const view = await viewOf(bytes, type, declared.match(/;\s*charset="?([\w-]+)/)?.[1]);
+    if (!view) save();
+    setOpened({ view, save });
+  }
+  const verb = opened ? "close" : "open";
+  return html`<div class="document">
+    <${Button} kind="link" action=${opened ? () => setOpened(null) : open}
+      >${t(`document.${verb}${title ? "_named" : ""}`, { title })}<//
+    >
+    ${
+      opened &&
+      html`${opened.view ?? html`<p role="status">${t("document.saved")}</p>`}
+        <${Button} kind="link" action=${opened.save}>${t("patient.record.save_file")}<//>`
+    }
+  </div>`;
+}
+
+/** @param {string} data */
+function bytesOf(data) {
+  try {
+    return fromBase64url(data);
+  } catch (cause) {
+    throw new Problem("content.does_not_open", { cause });
+  }
+}
+
+/**
+ * Renders a text or an image. Returns null for any other file, and for one that does not decode.
+ * @param {Bytes} bytes @param {string} type
+ */
+async function viewOf(bytes, type, charset = "utf-8") {
+  if (IMAGE.test(type)) {
+    const bitmap = await createImageBitmap(new Blob([bytes], { type })).catch(() => null);
+    return bitmap && html`<${Picture} bitmap=${bitmap} />`;
+  }
+  if (!TEXT.test(type) || bytes.length > TEXT_BYTES_MAX) return null;
+  let written;
+  try {
+    written = new TextDecoder(charset, { fatal: true }).decode(bytes);
+  } catch {
+    return null; // A guess at the encoding could turn "µg" into "g".
+  }
+  if (!HTML.includes(type)) return html`<pre>${written}</pre>`;
+  return html`<p class="notice warning">${t("document.text_only")}</p>
+    <pre>${wordsOf(written)}</pre>`;
+}
+
+/**
+ * Returns the text of an HTML page. The browser's parser sees it only once no "<" is left, to
+ * decode its character references. @param {string} markup
+ */
+function wordsOf(markup) {
+  const escaped = markup
+    .replace(/<!--.*?(?:-->|$)|<(script|style)\b[^<>]*(?<!\/)>.*?(?:<\/\1\s*>|$)/gis, "")
+    .replace(/<\/?(br|d[dt]|div|h\d|li|p|pre|title|tr)\b[^<>]*>/gi, "\n")
+    .replace(/<t[dh]\b[^<>]*>/gi, " | ")
+    .replace(/<sup\b[^<>]*>/gi, "^")
+    .replace(/<(del|s|strike)\b[^<>]*>/gi, `[${t("document.struck")} `)
+    .replace(/<\/(del|s|strike)\s*>/gi, "]")
+    .replace(/<[a-z/!?][^<>]*>/gi, "")
+    .replace(/\n\s*\n/g, "\n\n")
+    .replaceAll("<", "&lt;");
+  return new DOMParser().parseFromString(escaped.trim(), "text/html").body.textContent;
+}
+
+/** A canvas needs no URL, which could be opened as a page. @param {{bitmap: ImageBitmap}} props */
+function Picture({ bitmap }) {
+  const canvas = useRef(/** @type {HTMLCanvasElement | null} */ (null));
+  useLayoutEffect(() => canvas.current?.getContext("2d")?.drawImage(bitmap, 0, 0), [bitmap]);
+  const { width, height } = bitmap;
+  const label = t("document.picture");
+  return html`<canvas ref=${canvas} role="img" aria-label=${label} ...${{ width, height }} />`;
+}
