@@ -9,7 +9,7 @@ from ledger.schema.consent import ProxyRevoke
 from ledger.schema.record import CATEGORY, NOTE
 from tests.gateway.http.apps import enroll_app
 from tests.gateway.http.harness import Harness
-from tests.gateway.http.test_joins import admitted, join, result, undo, written
+from tests.gateway.http.joins import admitted, join, result, undo, written
 
 
 async def appointed(harness: Harness, wallet: Wallet, scope: ProxyScope) -> Wallet:

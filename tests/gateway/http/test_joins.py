@@ -17,33 +17,13 @@ from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest
 from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
 from tests.gateway.http.exports import allow, exported, manifest
-from tests.gateway.http.harness import Harness, Hospital, observation, patient
+from tests.gateway.http.harness import Harness, Hospital, patient
+from tests.gateway.http.joins import BY_NUMBER, NO_KEYS, admitted, join, result, undo, written
 from tests.gateway.http.patients import change_of, repair, repaired, rewrite
 
-NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
-BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
 NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
 WITHHELD = b"under a linked id"
 RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
-
-
-async def admitted(harness: Harness, number: str = "b", **more: Any) -> str:
-    """Registers Liz at hospital B, without keys. Returns the ID of her Patient there."""
-    resource = patient("Liz", number, id=f"p-{number}", **more)
-    resource = {name: value for name, value in resource.items() if value is not None}
-    reply = await harness.b.put(f"/Patient/p-{number}", resource, who="service", **NO_KEYS)
-    assert reply.status == 201, reply.body
-    return ledger_id(harness.b.gateway.resources, "Patient", f"p-{number}")
-
-
-def result(name: str, subject: str = BY_NUMBER, **more: Any) -> Any:
-    return observation(subject, id=name, note=[{"text": name}], **more)
-
-
-async def written(site: Hospital, resource: Any) -> str:
-    reply = await site.put(f"/Observation/{resource['id']}", resource)
-    assert reply.status in {200, 201}, reply.body
-    return ledger_id(site.gateway.resources, "Observation", resource["id"])
 
 
 async def results(site: Hospital, owner: bytes) -> list[str]:
@@ -85,20 +65,6 @@ async def permit_a(harness: Harness, wallet: Wallet, **provision: Any) -> None:
     builder = harness.builder(wallet)
     builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision(**provision))
     await harness.finish(builder)
-
-
-async def join(harness: Harness, guest: str, wallet: Wallet) -> bytes:
-    """Joins `guest` to the card `wallet`. Returns the permission that the card gave hospital B."""
-    consent = await harness.grant(wallet)
-    pair = {"patient": guest[:32], "into": wallet.principal.hex()}
-    reply = await repaired(harness, "join", pair, harness.b)
-    assert reply.status == 200, reply.body
-    return consent
-
-
-async def undo(harness: Harness, guest: str, card: bytes) -> None:
-    body = {"patient": card.hex(), "other": guest[:32], "records": []}
-    assert (await repaired(harness, "separate", body, harness.b)).status == 200
 
 
 def wait_out(harness: Harness) -> None:
