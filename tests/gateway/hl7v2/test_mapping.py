@@ -7,79 +7,36 @@ from dataclasses import replace
 from itertools import permutations
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import pytest
 
 from client.fhir_json import Number, canonical
 from client.labels import is_labeled
-from gateway.fhir.validation import validate
-from gateway.hl7v2.conversion import MERGES, convert
-from gateway.hl7v2.message import Rejected, parse, read_header
-from gateway.hl7v2.resources import Conversion, apply
-from node.operator.hl7_senders import NEVER_IGNORED, Sender
+from gateway.hl7v2.conversion import MERGES
+from gateway.hl7v2.message import Rejected, read_header
+from gateway.hl7v2.resources import Conversion
+from node.operator.hl7_senders import NEVER_IGNORED
+from tests.gateway.hl7v2.messages import (
+    MRN,
+    OBR,
+    PDF,
+    PID,
+    RESULT,
+    SENDER,
+    TXA,
+    Store,
+    converted,
+    frame,
+    segment,
+    sender_of,
+)
 from tests.support.randomness import rng
-
-MRN = "urn:example:mrn"
-SENDER = Sender("lab", numbers={"HOSP": MRN}, placeholder_names=("Trauma",), ignore=("SIU",))
-PID = "PID|1||7^^^HOSP^MR||Doe^Ann||19800101|F"
-OBR = "OBR|1||F1|CBC^Blood count"
-TXA = "TXA|1|DS||||||||||D1"
-PDF = "OBX|1|ED|REP^Report||^AP^PDF^Base64^JVBERg=="
-
-
-def segment(name: str, **fields: str) -> str:
-    """Returns a segment with the given fields, such as `f5="text"`."""
-    last = max(int(each[1:]) for each in fields)
-    return "|".join([name, *(fields.get(f"f{each}", "") for each in range(1, last + 1))])
-
-
-def frame(event: str, *segments: str, at: str = "20240301100000", pid: str = PID) -> bytes:
-    return "\r".join((f"MSH|^~\\&|||||{at}||{event}|1|P|2.5", pid, *segments)).encode()
-
-
-def converted(data: bytes, sender: Sender = SENDER) -> Conversion:
-    return convert(parse(data, sender.charset), sender, ZoneInfo("Europe/Berlin"))
-
-
-class Store:
-    """Applies messages to resources in memory, and validates everything that is written."""
-
-    def __init__(self, *messages: bytes, sender: Sender = SENDER) -> None:
-        self.resources: dict[str, Any] = {}
-        self.sender = sender
-        for each in messages:
-            self.send(each)
-
-    def send(self, data: bytes) -> list[str]:
-        """Returns the types of the resources that the message writes."""
-        conversion = converted(data, self.sender)
-        written = []
-        for each in (*(it.patient for it in conversion.persons), *conversion.resources):
-            for name, resource in apply(each, self.resources.get(each.placeholder), {}).items():
-                assert validate(resource) is None
-                self.resources[name] = resource
-                written.append(str(resource["resourceType"]))
-        return written
-
-    def all(self, kind: str) -> list[Any]:
-        return [each for each in self.resources.values() if each["resourceType"] == kind]
-
-    def one(self, kind: str) -> Any:
-        (found,) = self.all(kind)
-        return found
 
 
 @pytest.fixture(scope="module")
 def real(hl7v2: Path) -> dict[str, bytes]:
     files = sorted(hl7v2.glob("*/*.hl7"))
     return {each.stem: each.read_bytes() for each in files}
-
-
-def sender_of(data: bytes) -> Sender:
-    patients = parse(data).all("PID", "MRG")
-    numbers = [each.field(3 if each.name == "PID" else 1) for each in patients]
-    return replace(SENDER, numbers={each.component(4, 1): MRN for each in numbers})
 
 
 def test_every_sample_converts_keeps_its_values_and_changes_nothing_when_repeated(
@@ -428,7 +385,6 @@ def test_a_prescription_keeps_a_dose_that_is_not_a_number() -> None:
 
 
 SECRET_ORDER = segment("ORC", f2="P1", f28="V")
-RESULT = "OBX|1|NM|K||1"
 VISIT = (segment("PV1", f19="V1"), "AL1|1||P", "DG1|1||X")
 
 

@@ -14,7 +14,7 @@ from gateway.hl7v2.acknowledgment import acknowledge
 from gateway.hl7v2.message import Rejected, read_header
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import LAB, Ward, adt, merge, message, open_ward, oru, pid, with_keys
-from tests.gateway.hl7v2.test_mapping import (
+from tests.gateway.hl7v2.messages import (
     OBR,
     PDF,
     RESULT,

@@ -25,6 +25,7 @@ from gateway.core import index_status
 from gateway.database.errors import DatabaseProblem
 from ledger.schema.custodians import KEY_SPLIT
 from node.backend import Busy
+from tests.gateway.fhir.bundles.entries import cycle, deletions, made, prescription, to
 from tests.gateway.fhir.bundles.importer import Importer
 from tests.gateway.fhir.http.subjects import HOME, PERSONAL, about
 from tests.gateway.harness import FourNodes, Hospitals
@@ -35,36 +36,8 @@ from tests.gateway.http.sample_resources import LIZ, document, resources
 from tests.support.randomness import rng
 
 
-def to(name: str, **more: str) -> dict[str, str]:
-    return {"reference": name, **more}
-
-
-def made(name: str, **more: Any) -> dict[str, Any]:
-    kind, fhir_id = name.split("/")
-    return {"resourceType": kind, "id": fhir_id, **more}
-
-
-def prescription(name: str, subject: str, drug: str) -> Any:
-    order = {"status": "draft", "intent": "order", "medicationReference": to(drug)}
-    return made(f"MedicationRequest/{name}", subject=to(subject), **order)
-
-
-def cycle(subject: str) -> list[Any]:
-    kind = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "AMB"}
-    visit = {"status": "finished", "class": kind, "diagnosis": [{"condition": to("Condition/c")}]}
-    return [
-        made("Encounter/e", subject=to(subject), **visit),
-        made("Condition/c", subject=to(subject), encounter=to("Encounter/e")),
-    ]
-
-
 async def times_out(*_: Any) -> None:
     """Replaces a node's wait for a commit, and gives up at once."""
-
-
-def deletions(*names: str) -> Any:
-    entries = [{"request": {"method": "DELETE", "url": each}} for each in names]
-    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
 
 
 @pytest.mark.slow

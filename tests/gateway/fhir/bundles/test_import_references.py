@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from tests.gateway.fhir.bundles.entries import cycle, deletions, made, prescription, to
 from tests.gateway.fhir.bundles.importer import Importer
-from tests.gateway.fhir.bundles.test_import import cycle, deletions, made, prescription, to
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 
 pytestmark = pytest.mark.slow

@@ -6,7 +6,7 @@ import pytest
 
 from gateway.fhir.demographics import NAMES_MAX, NUMBERS_MAX
 from gateway.records import reading
-from tests.gateway.fhir.http.test_omitted_records import warnings
+from tests.gateway.fhir.http.outcomes import warnings
 from tests.gateway.http.harness import Harness, observation, transaction
 
 REPORT = {"resourceType": "DiagnosticReport", "status": "final", "code": {"text": "Panel"}}

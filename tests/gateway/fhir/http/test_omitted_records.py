@@ -9,7 +9,8 @@ from client.wallets.wallet import recipient
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.records import reading
 from ledger.ids import new_record_id
-from tests.gateway.http.harness import Harness, Reply, observation
+from tests.gateway.fhir.http.outcomes import warnings
+from tests.gateway.http.harness import Harness, observation
 
 LISTS = (
     "/Patient/{}/$everything",
@@ -17,15 +18,6 @@ LISTS = (
     "/Patient?_id={}",
     "/Provenance?patient={}",
 )
-
-
-def warnings(reply: Reply) -> list[str]:
-    return [
-        issue["details"]["coding"][0]["code"]
-        for entry in reply.document["entry"]
-        if entry["search"]["mode"] == "outcome"
-        for issue in entry["resource"]["issue"]
-    ]
 
 
 @pytest.mark.parametrize("path", LISTS)
