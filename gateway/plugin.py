@@ -20,7 +20,7 @@ from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import MllpServer
-from gateway.hl7v2.remapping import remap
+from gateway.hl7v2.remapping import Remapped, remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.signin.oidc.provider import OidcSettings
@@ -127,7 +127,8 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
         app[app_keys.SOURCES] = gateway.intake.sources
-        app[app_keys.REMAP] = partial(remap, gateway.intake)
+        remapper: Callable[[bytes], Awaitable[Remapped]] = partial(remap, gateway.intake)
+        app[app_keys.REMAP] = remapper
         app[app_keys.SUPPLY] = gateway.supply
         app[app_keys.EVENT_INDEX_STATUS] = gateway.event_index_status
         app[app_keys.SERVICE_KEYS] = gateway.service_keys

@@ -5,7 +5,7 @@ agreement.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, cast
 
 from client.bundle import objects_at
 from client.fhir_json import Number, Value
@@ -171,6 +171,6 @@ def _text(value: Value) -> str:
         case {"high": high}:
             return f"up to {_text(high)}"
         case {"value": Number(text=number), "code": str(unit), **rest} if unit in _UNITS:
-            return _text(rest.get("comparator")) + _measure(number, unit)
+            return _text(cast("Value", rest.get("comparator"))) + _measure(number, unit)
         case _:
             return ", ".join(texts("", value))
