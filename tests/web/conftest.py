@@ -6,8 +6,9 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from playwright.sync_api import Browser, Playwright, sync_playwright
+from playwright.sync_api import Browser, Page, Playwright, sync_playwright
 
+from tests.web.checks import loaded
 from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 
 
@@ -58,3 +59,14 @@ def devices(browser: Browser, consortium: Consortium) -> Iterator[Devices]:
     yield opened
     opened.close()
     assert not opened.faults(), "\n".join(opened.faults())
+
+
+@pytest.fixture(scope="module")
+def page(browser: Browser, consortium: Consortium) -> Iterator[Page]:
+    """A page far from UTC, into which `record_view.show` renders records that are on no chain."""
+    devices = Devices(browser, consortium)
+    tab = devices.open(None, timezone_id="Pacific/Honolulu")
+    loaded(tab)
+    yield tab
+    devices.close()
+    assert devices.faults() == []

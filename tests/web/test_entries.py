@@ -14,8 +14,7 @@ from tests.network.gateways import A, Gateways
 from tests.web.checks import check
 from tests.web.harness import ROOT, Consortium, Devices, wait
 from tests.web.patients import Patient, shows
-from tests.web.test_record_view import Json, coded, damaged, quantity, result, section, show
-from tests.web.test_record_view import page as page  # noqa: PLC0414 - a fixture
+from tests.web.record_view import Json, coded, damaged, quantity, result, section, show
 
 CURRENT = json.loads((ROOT / "tests/vectors/current.json").read_bytes())
 DOSAGES = json.loads((ROOT / "tests/vectors/dosage.json").read_bytes())["cases"]

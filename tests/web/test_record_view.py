@@ -3,13 +3,11 @@
 import base64
 import json
 import re
-from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-import pytest
-from playwright.sync_api import Browser, Locator, Page, Route, expect
+from playwright.sync_api import Page, Route, expect
 
 from client.crypto.content import content_id_of, seal_content
 from client.crypto.label import label_of
@@ -21,19 +19,16 @@ from tests.support.waiting import until
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices, wait
 from tests.web.patients import Patient, press, shows
+from tests.web.record_view import (
+    Json,
+    coded,
+    damaged,
+    quantity,
+    result,
+    section,
+    show,
+)
 
-Json = dict[str, Any]
-SHOW = """async ([resources, props]) => {
-    const {h, render} = await import("preact");
-    const {Resource} = await import("/app/lib/fhir.js");
-    const {itemOf} = await import("/app/record/summary.js");
-    const {RecordView} = await import("/app/record/view.js");
-    const items = JSON.parse(resources).map((it, n) => itemOf(`${n}`, it.by ?? "A", n, it));
-    const Entry = ({item}) => h(Resource, {resource: item.resource, source: item.author});
-    window.box ??= document.querySelector("main").appendChild(document.createElement("div"));
-    render(null, box);
-    render(h(RecordView, {items, Entry, ...props}), box);
-}"""
 ROWS = """(rows) => rows.map((row) =>
     [...row.querySelectorAll(".value > *")].map((each) => each.textContent).join(" | "))"""
 POINTS = """(plots) => plots.flatMap(({plot}) =>
@@ -50,12 +45,7 @@ if (crypto.subtle) {
     };
 }"""
 """Sets `most` to the most decryptions that kept the page from handling an event."""
-LOINC = "http://loinc.org"
 WOMAN = {"resourceType": "Patient", "gender": "female", "birthDate": "1980-06-15"}
-
-
-def quantity(value: float, unit: str = "mg", **more: str) -> Json:
-    return {"value": value, "unit": unit, **more}
 
 
 def limits(low: float | None, high: float | None, unit: str = "mg", **more: Any) -> Json:
@@ -65,16 +55,6 @@ def limits(low: float | None, high: float | None, unit: str = "mg", **more: Any)
 
 def measured(value: float, *ranges: Json, unit: str = "mg", **more: str) -> Json:
     return {"valueQuantity": quantity(value, unit, **more), "referenceRange": list(ranges)}
-
-
-def coded(code: str, system: str = LOINC) -> Json:
-    return {"coding": [{"system": system, "code": code}]}
-
-
-def result(day: str | None, *parts: Json, **more: Any) -> Json:
-    """Returns a cholesterol result, with the fields of `parts` and `more`."""
-    base = {"resourceType": "Observation", "code": coded("2093-3"), "effectiveDateTime": day}
-    return base | {name: it for part in (*parts, more) for name, it in part.items()}
 
 
 def pressure(upper: float, lower: float, *ranges: Json, **more: str) -> Json:
@@ -153,26 +133,6 @@ CASES: list[tuple[Json, str]] = [
         "Lower blood pressure: 95 mmHg; Upper blood pressure: > 250 mmHg",
     ),
 ]
-
-
-@pytest.fixture(scope="module")
-def page(browser: Browser, consortium: Consortium) -> Iterator[Page]:
-    """A page far from UTC, into which `show` renders records that are on no chain."""
-    devices = Devices(browser, consortium)
-    tab = devices.open(None, timezone_id="Pacific/Honolulu")
-    loaded(tab)
-    yield tab
-    devices.close()
-    assert devices.faults() == []
-
-
-def show(page: Page, *resources: Json, **props: Any) -> Locator:
-    page.evaluate(SHOW, [json.dumps(resources), props])
-    return page.locator(".record")
-
-
-def section(page: Page, heading: str) -> Locator:
-    return page.locator("section", has=page.get_by_role("heading", name=heading, exact=True))
 
 
 def chart_lines(page: Page, test: str = "Total cholesterol") -> list[list[float | None]]:
@@ -342,15 +302,6 @@ def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Pa
     for kind in (None, "Bundle", "DocumentReference"):
         other = {"resourceType": kind}
         assert "are recorded" not in show(page, *past, other, isWhole=True).inner_text()
-
-
-def damaged(value: Any) -> Iterator[Any]:
-    """Yields copies of `value` in which one element has the wrong type."""
-    yield from (None, "x", {"toString": 1})
-    if isinstance(value, list):
-        yield from ([each] for each in damaged(value[0]))
-    if isinstance(value, dict):
-        yield from (value | {name: it} for name in value for it in damaged(value[name]))
 
 
 def test_an_element_of_the_wrong_type_does_not_break_the_page(page: Page) -> None:
