@@ -327,6 +327,7 @@ def test_few_places_use_the_index_without_logging() -> None:
         if (count := len(unlogged.findall(path.read_text())))
     }
     assert found == {
+        "gateway.py": 1,  # Lists only real Binaries as the files that are erased with a document.
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
         "repository/context.py": 1,
         # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.
