@@ -205,13 +205,18 @@ class Sender:
             return _issues(reply.document(), reply.status)
         # The gateway does not resolve a name in an attachment's URL.
         by_id = {each.name for each in rows if each.type == "Binary"}
+        kept = len(self._spool.kept)
         for row, entry in zip(rows, reply.document()["entry"], strict=False):
             is_new = entry["response"]["status"].startswith("201")
-            self._finish(row, "created" if is_new else "existing" if row.size else "deleted")
+            if entry["response"]["status"].startswith("304"):
+                self._spool.kept.append(row.place)
+                self._finish(row, "kept")
+            else:
+                self._finish(row, "created" if is_new else "existing" if row.size else "deleted")
             if row.name in by_id and row.size:
                 stored = entry["response"]["location"].partition("/_history/")[0]
                 self._spool.run("UPDATE resource SET stored = ? WHERE name = ?", stored, row.name)
-        if not by_id:
+        if not by_id and kept == len(self._spool.kept):  # A resumed import must list them too.
             self._journal.write(key)
         return []
 

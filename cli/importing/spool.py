@@ -155,6 +155,8 @@ class Spool:
 
     def __init__(self, source: str, report: Report) -> None:
         self.counts = Counter(dict.fromkeys(("created", "existing", "deleted", "erased"), 0))
+        self.kept: list[str] = []
+        """The input locations of the resources that would have undone a later change."""
         self.skipped: Counter[str] = Counter()
         self._source, self._report, self._is_incomplete = source, report, False
         with tempfile.NamedTemporaryFile(prefix="medlock-import-") as file:

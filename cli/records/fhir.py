@@ -56,6 +56,9 @@ async def import_command(session: Session, path: Path, source: str) -> None:
         raise NoTemporarySpace from None
     counts = {**spool.counts, "rejected": spool.counts["rejected"], "unresolved": unresolved}
     print_document({**counts, "skipped": dict(sorted(spool.skipped.items()))})
+    if not wants_json():
+        for place in spool.kept:
+            print_progress(f"{place} was not imported again, because it could undo a later change.")
     if counts["erased"] and not wants_json():
         print_progress(f"Erased data was left out. If any of it is new, {NEW_CARE}.")
     if unresolved and not wants_json():

@@ -20,6 +20,8 @@ PRINCIPAL: Final = "urn:medlock:principal"
 """The identifier system for people, devices and services on the chain (32 hex digits)."""
 RECORD: Final = "urn:medlock:record"
 """The identifier system for record ids (64 hex digits), in references without a resource type."""
+SENDER_TAG: Final = "urn:medlock:hl7v2-sender"
+"""The system of the `meta.tag` that names the HL7 v2 sender who last changed a resource."""
 IMPORTED: Final = "urn:medlock:import:"
 """With the name of an import's source, the identifier system for its unresolved references."""
 CATEGORY: Final = CATEGORY_SYSTEM

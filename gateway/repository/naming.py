@@ -37,7 +37,7 @@ from ledger.ids import owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
-_IMPORTED: Final = re.compile(f"[0-9a-f]{{{IMPORT_ID_DIGITS}}}")
+IMPORTED_ID: Final = re.compile(f"[0-9a-f]{{{IMPORT_ID_DIGITS}}}")
 
 
 def new_ids(entries: Iterable[Entry]) -> dict[ClientId, Entry]:
@@ -205,7 +205,7 @@ def _changes_service_name(
     keys = _hl7_keys(identifiers_of(step.resource)) if step.resource else set()
     if step.action == "create":
         ids = new_ids([step.entry])
-        return bool(keys) or any(patient_ids(it) or _IMPORTED.fullmatch(it[1]) for it in ids)
+        return bool(keys) or any(patient_ids(it) or IMPORTED_ID.fullmatch(it[1]) for it in ids)
     stored = None if step.type == "Patient" else store.record_index.entries([record]).get(record)
     if stored is None:
         return bool(keys)

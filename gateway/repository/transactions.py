@@ -45,6 +45,7 @@ from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
 from gateway.repository.shared_drugs import with_shared_drug
+from gateway.repository.stale_imports import is_stale
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
@@ -175,6 +176,7 @@ class Transaction:
             await self._describe_shared_drugs()
             self.changes = [await self._with_citation(each) for each in self.changes]
             await self._drop_unchanged()
+            await self._drop_stale_imports()
             sealed = {
                 it.record: (it.destination, it.content) for it in self.changes if it.destination
             }
@@ -349,6 +351,13 @@ class Transaction:
         }
         self._results |= unchanged
         self.changes = [each for each in self.changes if each.step.entry.index not in unchanged]
+
+    async def _drop_stale_imports(self) -> None:
+        """Drops the imported updates that would undo a later change. Their status is 304."""
+        for each in tuple(self.changes):
+            if await is_stale(self._context, each.step, each.record, each.version - 1):
+                self._results[each.step.entry.index] = StepResult(each.step, 304, each.step.id)
+                self.changes.remove(each)
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:

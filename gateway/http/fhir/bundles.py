@@ -245,7 +245,7 @@ def _response(context: RequestContext, done: StepResult) -> EntryResponse:
     place = None
     if done.fhir_id is not None and done.version is not None:
         place = location(done.step.type, done.fhir_id, done.version)
-    elif done.fhir_id is not None and done.status == 200:
+    elif done.fhir_id is not None and done.status in {200, 304}:
         place = f"{done.step.type}/{done.fhir_id}"
     with_body = context.prefer.returns == "representation" and written and done.resource is not None
     report = outcome(()) if context.prefer.returns == "OperationOutcome" else None

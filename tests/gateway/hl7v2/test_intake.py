@@ -19,8 +19,8 @@ from chain.genesis import TESTNET_PARAMETERS, Parameters
 from client.builder import Provision
 from gateway.core import follower, index_status, retry
 from gateway.database import DatabaseProblem
+from gateway.fhir.names import SENDER_TAG
 from gateway.hl7v2 import intake
-from gateway.hl7v2.intake import SENDER_TAG
 from gateway.hl7v2.message import parse
 from gateway.index import record_index_follower
 from gateway.repository.caller import Caller
