@@ -125,6 +125,9 @@ def _frequency(repeat: Resource) -> str:
     times, unit = _times(frequency or "1"), _text(repeat.get("periodUnit"))
     if not period:
         return times if frequency else ""
+    counts = (len([*texts("", repeat.get(name))]) for name in ("when", "timeOfDay", "dayOfWeek"))
+    if not frequency and max(counts) > 1:  # A dose in the morning and at bedtime is not one dose.
+        return f"every {_measure(period, unit)}"
     if period == "1" and unit in _UNITS:
         return f"{times} {'an' if unit == 'h' else 'a'} {_UNITS[unit]}"
     return f"{times} every {_measure(period, unit)}"
