@@ -27,7 +27,7 @@ from ledger.schema.consent import ProxyAppoint, ProxyRevoke
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.identity_change import IdentityApprove
-from ledger.schema.record import SCOPE
+from ledger.schema.record import SCOPE, SourceErase
 from ledger.state import DecodedState, decoded
 from node.backend import FollowedAction
 from tests.ledger.consent_harness import (
@@ -411,4 +411,5 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     changing |= IDENTITY_ACTIONS
     # These change a decision only if the proxy has given a permission.
     changing |= {ProxyAppoint, ProxyRevoke}
+    changing.remove(SourceErase)  # Its tombstone belongs to no record.
     assert changing == set(AFFECTED_PATIENTS), "update gateway.index.visibility.AFFECTED_PATIENTS"

@@ -385,13 +385,13 @@ async def test_an_erasure_leaves_nothing_but_the_chain_and_four_attestations(
         assert not aligned_blocks(network.path / name) & fragments, name
     for node in (A, B):
         assert (await gateways.get(node, everything)).status in {404, 410}
-    exported = tmp_path / "chain"
+    exported, agreed = tmp_path / "chain", await network.wait_for_agreement()
     network.run("chain", "export", "-o", exported)
     verified = medlock(
         *("chain", "verify", exported, "--genesis", network.path / "genesis.json", "--json")
     ).document
     assert verified["valid"]
-    assert verified["height"] >= (await network.get(A))["height"] - 1
+    assert verified["height"] >= agreed["height"]
 
 
 @pytest.mark.guarantee("P2", "P6", "P61")
