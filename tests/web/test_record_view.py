@@ -428,7 +428,7 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
         if value == count // 2:
             withheld.append(sealed.attachment)
             page.route(
-                f"**/{sha256(sealed.attachment).hexdigest()}",
+                f"**/{sha256(sealed.attachment).hexdigest()}?*",
                 lambda route, _: waiting.append(route),
             )
             return template | {
