@@ -20,9 +20,10 @@ from gateway.fhir.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.hl7v2.credentials import Credentials
 from gateway.hl7v2.mllp import MllpServer
-from gateway.hl7v2.remapping import Remapped, remap
+from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
+from gateway.records.sources import Remapped
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port

@@ -266,7 +266,8 @@ class Node:
                 return web.json_response({"members": entries, "suspended": [], "validators": []})
             case "GET", ["principals", text]:
                 entry = queries.principal(self.ledger, bytes.fromhex(text))
-                return documented(entry, "principal", {"id": text, "card_code": None})
+                details = {"id": text, "card_code": None, "governors": [text], "card": text}
+                return documented(entry, "principal", details)
             case _:
                 return problem(404, "http.no_such_path")
 

@@ -263,9 +263,8 @@ class Forger:
         key, chain_id = CategoryKey(name, self.category_secret), builder.network.chain_id
         for path, _ in attachments_of(action, RULES):
             if path == "ciphertext":
-                content_id = content_id_of(
-                    key, chain_id, action.record, getattr(action, "version", 1)
-                )
+                record = getattr(action, "record", aim.record)  # A source names no single record.
+                content_id = content_id_of(key, chain_id, record, getattr(action, "version", 1))
                 sealed = seal_content(b'{"resourceType":"Basic"}', content_id, key, builder.random)
                 action, raw = (
                     replace(action, key_commitment=sealed.key_commitment),

@@ -328,6 +328,7 @@ def test_few_places_use_the_index_without_logging() -> None:
     }
     assert found == {
         "gateway.py": 1,  # Lists only real Binaries as the files that are erased with a document.
+        "hl7v2/remapping.py": 1,  # Decides which records to skip when messages are mapped again.
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
         "repository/context.py": 1,
         # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.

@@ -127,11 +127,13 @@ def test_a_retry_after_a_timeout_uploads_nothing(tmp_path: Path, kind: str) -> N
     async def test(trial: Trial) -> None:
         trial.is_lost = lambda frame: carries(frame, Kind.ATTACHMENT_REQUEST)
         assert await trial.write(kind) == "transaction.timeout"
+        copies = 2 if kind == "hl7v2" else 1  # The source message contains the document too.
+        assert trial.store.pending_bytes // len(DATA) == copies
         retry = asyncio.create_task(trial.write(kind))
         await asyncio.sleep(1)
-        assert trial.store.pending_bytes // len(DATA) == 1
+        assert trial.store.pending_bytes // len(DATA) == copies
         trial.is_lost = lambda _: False
-        assert (await retry, trial.copies) == ("ok", 1)
+        assert (await retry, trial.copies) == ("ok", copies)
 
     run(tmp_path, test)
 

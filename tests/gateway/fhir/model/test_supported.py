@@ -27,7 +27,7 @@ def test_every_supported_type_has_definitions() -> None:
 def test_no_other_code_lists_the_types() -> None:
     """A type without special rules is named in one place only. The web app has headings and labels
     for some types, and shows the rest under "Other entries"."""
-    ordinary = re.compile(r"\b(?:SupplyDelivery|FamilyMemberHistory)\b")
+    ordinary = re.compile(r"\b(?:SupplyDelivery|GuidanceResponse)\b")
     naming = [
         file.relative_to(ROOT).as_posix()
         for package in ("cli", "client", "gateway", "ledger", "node", "testnet", "web")
