@@ -19,8 +19,9 @@ def pytest_asyncio_loop_factories(item: pytest.Function) -> dict[str, Callable[[
     return {"uvloop": uvloop.new_event_loop}
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def hospitals() -> Hospitals:
+    """A separate consortium for each test, because tests add staff to it."""
     return Hospitals()
 
 

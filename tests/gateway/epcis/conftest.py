@@ -13,11 +13,6 @@ from tests.gateway.http.conftest import no_unexpected_errors
 __all__ = ["no_unexpected_errors"]
 
 
-@pytest.fixture(scope="session")
-def hospitals() -> Hospitals:
-    return Hospitals()
-
-
 @pytest.fixture
 async def harness(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Harness]:
     async with served(

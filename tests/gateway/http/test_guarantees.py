@@ -39,7 +39,7 @@ from tests.support.waiting import async_until
 A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def hospitals() -> Hospitals:
     return FourNodes()
 

@@ -32,7 +32,7 @@ from ledger.schema.identity import OrganizationRekey
 from ledger.schema.succession import HandoverOffer, KeyRange
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
-from tests.gateway.harness import SECRET, Hospitals
+from tests.gateway.harness import SECRET
 from tests.gateway.http.harness import (
     Harness,
     Hospital,
@@ -44,12 +44,6 @@ from tests.gateway.http.harness import (
 )
 
 A, B, NEW = "hospital-a", "hospital-b", "clinic"
-
-
-@pytest.fixture
-def hospitals() -> Hospitals:
-    """A separate consortium per test, because the clinic's staff are added to it."""
-    return Hospitals()
 
 
 async def proposed(harness: Harness, subject: Subject) -> bytes:

@@ -54,7 +54,7 @@ A, B, M, W = "hospital-a", "hospital-b", "manufacturer", "wholesaler"
 TEXT = b'{"resourceType":"Condition"}'
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def hospitals() -> Hospitals:
     return FourNodes()
 

@@ -29,12 +29,10 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def client(
-    hospitals: Hospitals, tmp_path_factory: pytest.TempPathFactory
-) -> AsyncIterator[EpcisClient]:
+async def client(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[EpcisClient]:
     """A client for hospital A with three sample events, shared by these read-only tests."""
     recording = EpcisSettings(binding=False)
-    async with served(hospitals, tmp_path_factory.mktemp("lookups"), epcis=recording) as harness:
+    async with served(Hospitals(), tmp_path_factory.mktemp("lookups"), epcis=recording) as harness:
         yield await capture_samples(harness)
 
 
