@@ -20,7 +20,6 @@ from ledger.schema.identity import (
     OrganizationEntry,
     PrincipalEntry,
 )
-from ledger.schema.record import SourceErase
 from ledger.schema.succession import HandoverOffer
 from ledger.state import DecodedState, EntryReader, Overlay
 from ledger.succession import acting_for, check_not_former
@@ -34,8 +33,8 @@ OUTSIDERS: Final = bytes(OWNER_BYTES)
 """The all-zero id under which emergencies and disputes are indexed if the patient's hospital cannot
 review them, so that any uninvolved member may."""
 
-ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, SourceErase, StorageDeclare, HandoverOffer)
-"""The actions that a suspended organization can still send, as duties to patients: finishing an
+ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer)
+"""The actions that a suspended organization can still send, as duties to patients: attesting an
 erasure, declaring its object store (which erasures need), and handing over its keys."""
 
 

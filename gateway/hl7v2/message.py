@@ -69,7 +69,7 @@ class Encoding:
         self.field, self.component, self.repetition, self.escape, self.subcomponent = list(
             delimiters
         )
-        self._codec = codec
+        self.codec = codec
         self._meanings = dict(zip("FSRET", delimiters, strict=True))
         self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
         escape = re.escape(self.escape)
@@ -87,7 +87,7 @@ class Encoding:
         if sequence[1] in self._meanings:
             return self._meanings[sequence[1]]
         with suppress(ValueError):  # Bytes that are not text stay an escape sequence.
-            text = bytes.fromhex(sequence[1][1:]).decode(self._codec)
+            text = bytes.fromhex(sequence[1][1:]).decode(self.codec)
             if not _CONTROL.search(text):
                 return text
         return sequence[0]
@@ -202,6 +202,18 @@ class Message:
         """Returns one part of the message for each segment called `name`. A part runs from that
         segment up to the next one with the same name."""
         return [each for each in self.split(name) if each.header.name == name]
+
+    def by_patient(self) -> list[bytes]:
+        """Returns one message for each PID, with its group and the segments before the first."""
+        shared, *groups = self.split("PID")
+        encoding = self.header.encoding
+
+        def line(segment: Segment) -> bytes:
+            start = 2 if segment.name == "MSH" else 1  # MSH-1 is the separator itself.
+            text = encoding.field.join((segment.name, *segment.fields[start:]))
+            return text.encode(encoding.codec)
+
+        return [b"\r".join(map(line, shared.segments + each.segments)) for each in groups]
 
 
 def read_header(data: bytes) -> Segment:

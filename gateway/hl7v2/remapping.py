@@ -34,7 +34,7 @@ class _Progress:
     """What is known about one person's messages, and what replaying them has yielded so far."""
 
     def __init__(self, state: DecodedState, author: bytes, patient: bytes) -> None:
-        found = sources_of(state, author, *person_of(state, patient).merged(patient))
+        found = sources_of(state, [author], *person_of(state, patient).merged(patient))
         self.kept = {source: it for source, it in found.items() if is_kept(state, it)}
         self.missing = [it for source, it in found.items() if source not in self.kept]
         self.last_ms = {record: it.stored_ms for it in found.values() for record in it.records}

@@ -15,6 +15,7 @@ from ledger.actions import Action
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.schema.care import HoldLift
+from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD, SOURCE, RecordAmend, RecordRetract
 from ledger.state import decoded
 
@@ -26,10 +27,10 @@ def is_entered_in_error(resource: Resource) -> bool:
 
 
 class Withdrawals(BlockConsumer):
-    """Follows deletions and updates by any interface, and the end of legal holds."""
+    """Follows moves, deletions and updates by any interface, and the end of legal holds."""
 
     name = "withdrawals"
-    kinds: frozenset[type[Action]] = frozenset({RecordAmend, RecordRetract, HoldLift})
+    kinds: frozenset[type[Action]] = frozenset({RecordAmend, RecordRetract, RecordMove, HoldLift})
 
     def __init__(self, store: ResourceStore) -> None:
         self._store, self._chain = store, store.chain
@@ -52,7 +53,7 @@ class Withdrawals(BlockConsumer):
         for action in (each.action for each in block.actions):
             if isinstance(action, HoldLift):
                 patients.update(person_of(state, owner_of(action.hold)).ids)
-            elif isinstance(action, RecordRetract):
+            elif isinstance(action, RecordRetract | RecordMove):
                 patients.add(owner_of(action.record))
             elif isinstance(action, RecordAmend):
                 entry = RECORD.get(state, action.record)

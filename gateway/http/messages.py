@@ -12,7 +12,7 @@ from gateway.fhir.outcome import FhirProblem
 from gateway.http.app_keys import CHAIN, REMAP, RESOURCES, SOURCES
 from gateway.http.records import read_problem
 from gateway.records.permissions import Requester
-from gateway.records.sources import Remapped, is_kept, sources_of
+from gateway.records.sources import Remapped, is_kept, sources_of, with_predecessors
 from ledger.access.decision import Actor, decide, target_of
 from ledger.identity.links import person_of
 from ledger.schema.record import SourceEntry
@@ -92,9 +92,11 @@ def _readable(call: Call) -> list[tuple[bytes, SourceEntry]]:
         is_patient = caller.kind == "patient" and caller.principal in ids
         if not is_patient:
             _require_gateway(call)
+        # A successor reads inherited records only with a consent, and none covers a message.
+        authors = with_predecessors(chain) if is_patient else [chain.owner]
         return [
             (source, entry)
-            for source, entry in sorted(sources_of(state, chain.owner, *ids).items())
+            for source, entry in sorted(sources_of(state, authors, *ids).items())
             if source > call.arguments["after"]
             and is_kept(state, entry)
             and (not is_patient or all(is_own(state, each) for each in entry.records))

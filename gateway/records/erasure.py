@@ -15,7 +15,6 @@ from chain.errors import InvalidMessage, Rejected
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.follower import BlockConsumer, FollowedBlock
 from gateway.database import Database
-from gateway.records.sources import erase_sources
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
@@ -107,8 +106,6 @@ class Eraser(BlockConsumer):
             )
         if moved:
             await self._chain.in_thread(self._database.purge)
-        for patient in sorted({owner_of(each.record) for each in moved}):
-            await erase_sources(self._chain, patient)
 
     async def _entry(self, erasure: bytes) -> ErasureEntry | None:
         return await self._chain.in_thread(
@@ -122,7 +119,6 @@ class Eraser(BlockConsumer):
                 partial(self.forget, owner_of(erasure), entry.category, record)
             )
         await self._chain.in_thread(self._database.purge)
-        await self._erase_sources(owner_of(erasure), entry)
         # The attachments were marked as erased before their tombstones entered the state.
         await self._chain.finish_erasures()
         try:
@@ -130,13 +126,6 @@ class Eraser(BlockConsumer):
         except Rejected as error:  # A suspended member must still attest.
             _LOG.warning("erased names reach the chain only with the next erasure: %s", error.code)
         await self._attest(erasure)
-
-    async def _erase_sources(self, patient: bytes, entry: ErasureEntry) -> None:
-        """Erases the messages that state an erased record. Unmapped details have no category, so a
-        request for more than single records also covers every message that came before it."""
-        request = await self._entry(entry.request) or entry
-        until_ms = 0 if request.records else entry.requested_ms
-        await erase_sources(self._chain, patient, lambda source: source.stored_ms <= until_ms)
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
         """Deletes the gateway's data about `record`. If that is None, deletes the data about

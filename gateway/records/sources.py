@@ -1,20 +1,25 @@
 """Encrypts, reads and erases the messages from which the gateway derived records.
 
-A message has details that no mapping has labeled, so its key never leaves the gateway. See
-docs/hl7v2-sources.md.
+A message has details that no mapping has labeled, so its key is sealed to no one. The key derives
+from the organization's private key, which a successor inherits. See docs/hl7v2-sources.md.
 """
 
 import hmac
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from chain.codec import Record
 from chain.types import RecordId
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName
+from client.crypto.sealing import PrivateKey
 from gateway.core.chain import Chain
+from gateway.core.errors import Unreadable
+from gateway.keys.inheritance import Inheritance
 from gateway.keys.vault import Vault
-from ledger.ids import OWNER_BYTES, owner_of
+from ledger import queries
+from ledger.ids import OWNER_BYTES, organization_owner, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import TOMBSTONE
 from ledger.schema.record import RECORD, SOURCE, SourceEntry, SourceErase, SourcePut
@@ -58,10 +63,6 @@ class Sources:
         self._chain = chain
         self._secret = vault.derive_for_ids(b"sources")
 
-    def _key(self, source: bytes) -> CategoryKey:
-        name = CategoryName(owner_of(source), bytes(OWNER_BYTES), self._chain.owner, 0)
-        return CategoryKey(name, hmac.digest(self._secret, b"key" + source, "sha256"))
-
     def id_of(self, patient: bytes, digest: bytes) -> bytes:
         """Returns the source ID for the message about `patient` that has the hash `digest`."""
         return patient + hmac.digest(self._secret, b"id" + patient + digest, "sha256")[:16]
@@ -74,13 +75,16 @@ class Sources:
         message: SourceMessage | None,
     ) -> None:
         """Adds the action that stores `message`, which states `records`. For None, or if `source`
-        exists, the action only lists the records. Blocking."""
+        exists, the action only lists the records. Blocking. Raises `Busy` if the gateway lacks
+        the organization's current key."""
         state = decoded(self._chain.state)
         known = SOURCE.get(state, owner_of(source), self._chain.owner, source)
         listed = tuple(sorted({*records, *(known.records if known else ())}))
         if known is None and message is not None:
             content = message.sender.encode() + b"\n" + message.data
-            builder.put_source(source, listed, content, self._key(source))
+            current = self._chain.recipient.key
+            key = next(it for it in self._chain.wallet.organization_keys if it.public == current)
+            builder.put_source(source, listed, content, _key(source, self._chain.member, key))
         else:
             builder.add(SourcePut(source, listed, None, None))
 
@@ -88,27 +92,59 @@ class Sources:
         """Decrypts a kept source, without authorizing or logging the read. Raises `ReadError`."""
         assert entry.ciphertext is not None, "a kept source must have content"
         contents = await self._chain.obtain([entry.ciphertext])
+
+        def decrypt() -> bytes:
+            chain = self._chain
+            for _, each in (*chain.wallet.keyring(), *Inheritance(chain).keyring()):
+                with suppress(Unreadable):
+                    return contents.open_source(source, entry, _key(source, entry.author, each))
+            raise Unreadable("record.no_key")
+
         with contents.reading():
-            content = await self._chain.in_thread(
-                lambda: contents.open_source(source, entry, self._key(source))
-            )
+            content = await self._chain.in_thread(decrypt)
         sender, _, data = content.partition(b"\n")
-        return SourceMessage(sender.decode(), data)
+        return SourceMessage(sender.decode(errors="replace"), data)
 
 
-def sources_of(state: DecodedState, author: bytes, *patients: bytes) -> dict[bytes, SourceEntry]:
-    """Returns the sources of `author` that state a record of `patients`, by ID, oldest first."""
+def _key(source: bytes, author: str, organization_key: PrivateKey) -> CategoryKey:
+    name = CategoryName(owner_of(source), bytes(OWNER_BYTES), organization_owner(author), 0)
+    secret = hmac.digest(organization_key.secret, b"medlock source message" + source, "sha256")
+    return CategoryKey(name, secret)
+
+
+def with_predecessors(chain: Chain) -> list[bytes]:
+    """Returns the owner IDs of the members whose sources this one has inherited, and its own."""
+    return [*map(organization_owner, queries.predecessors(chain.state, chain.member)), chain.owner]
+
+
+def sources_of(
+    state: DecodedState, authors: Collection[bytes], *patients: bytes
+) -> dict[bytes, SourceEntry]:
+    """Returns the sources of `authors` that state a record of `patients`, by ID, oldest first."""
     found = {
         source: SOURCE.get(state, owner_of(source), author, source) or entry
+        for author in authors
         for patient in patients
         for source, entry in SOURCE.scan(state, patient + author)
     }
     return dict(sorted(found.items(), key=lambda each: (each[1].stored_ms, each[0])))
 
 
+def files_of(state: DecodedState, records: Collection[bytes]) -> set[bytes]:
+    """Returns the files that the stored `records` attach, if they have the same author."""
+    entries = (RECORD.get(state, each) for each in records)
+    return {
+        file
+        for entry in entries
+        if entry and entry.content
+        for file in entry.content.files
+        if (stored := RECORD.get(state, file)) and stored.organization == entry.organization
+    }
+
+
 def is_kept(state: DecodedState, entry: SourceEntry) -> bool:
     """Returns whether a source has content that is neither erased nor due to be erased."""
-    is_outdated = entry.withdrawn or any(_is_gone(state, each) for each in entry.records)
+    is_outdated = entry.withdrawn or any(is_gone(state, each) for each in entry.records)
     return _has_content(state, entry) and not is_outdated
 
 
@@ -116,25 +152,23 @@ def _has_content(state: DecodedState, entry: SourceEntry) -> bool:
     return entry.ciphertext is not None and TOMBSTONE.get(state, entry.ciphertext) is None
 
 
-def _is_gone(state: DecodedState, record: bytes) -> bool:
+def is_gone(state: DecodedState, record: bytes) -> bool:
+    """Returns whether `record` is deleted, moved or erased."""
     entry = RECORD.get(state, record)
     return entry is None or entry.retracted or is_record_erased(state, record)
 
 
-async def erase_sources(
-    chain: Chain, patient: bytes, also: Callable[[SourceEntry], bool] = lambda _: False
-) -> None:
-    """Erases this organization's sources about `patient` that state an erased, moved or deleted
-    record, and those that `also` selects. Raises the errors of `Chain.commit`."""
+async def erase_sources(chain: Chain, patient: bytes, also: Callable[[SourceEntry], bool]) -> None:
+    """Erases the own and inherited sources about `patient` that are no longer kept, and those that
+    `also` selects. Raises the errors of `Chain.commit`."""
 
     def due() -> list[SourceErase]:
-        actions = []
         with chain.snapshot() as state:
-            for source, entry in sources_of(state, chain.owner, patient).items():
-                if _has_content(state, entry) and (also(entry) or not is_kept(state, entry)):
-                    erased = (each for each in entry.records if is_record_erased(state, each))
-                    actions.append(SourceErase(source, next(erased, None)))
-        return actions
+            return [
+                SourceErase(source, entry.author)
+                for source, entry in sources_of(state, with_predecessors(chain), patient).items()
+                if _has_content(state, entry) and (also(entry) or not is_kept(state, entry))
+            ]
 
     actions = await chain.in_thread(due)
     for start in range(0, len(actions), _ERASED_AT_ONCE):

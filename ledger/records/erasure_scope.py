@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from chain.codec import Codec
 from ledger.ids import OWNER_BYTES, owner_of
-from ledger.records.scopes import has_erased_key, is_key_erased
+from ledger.records.scopes import category_scope, has_erased_key, is_key_erased, scope_of
 from ledger.schema.care import ErasureEntry, Walk
 from ledger.schema.custodians import KEY_SPLIT, Split
 from ledger.schema.record import (
@@ -52,6 +52,11 @@ class Found(NamedTuple):
         return key[:_RECORD_BYTES]
 
     @property
+    def source(self) -> bytes:
+        """The id of the source message, if the entry is one."""
+        return self.walk.after[-_RECORD_BYTES:]
+
+    @property
     def files(self) -> tuple[bytes, ...]:
         """The files that the entry names, if it is a record version that must be erased."""
         content = self.entry.content if isinstance(self.entry, RecordEntry) else None
@@ -67,6 +72,8 @@ def walk_scope(
     """Yields the state entries that an erasure covers, resuming after the cursor `walk`."""
     after = walk.after
     ranges = _ranges(erasure, entry)
+    if entry.status in {"erasing", "erased"}:  # The earlier passes only look for records.
+        ranges += ((SOURCE.prefix + owner_of(erasure), SOURCE),)
     for place in range(walk.place, len(ranges)):
         prefix, codec = ranges[place]
         for key, found in state.scan(prefix, codec, after):
@@ -93,7 +100,7 @@ def _ranges(erasure: bytes, entry: ErasureEntry) -> tuple[_Range, ...]:
         (KEY_SPLIT.prefix + keys, KEY_SPLIT),
     )
     if entry.category is None:
-        return (*ranges, (NOTE.prefix + patient, NOTE), (SOURCE.prefix + patient, SOURCE))
+        return (*ranges, (NOTE.prefix + patient, NOTE))
     return ranges
 
 
@@ -102,8 +109,12 @@ def _is_covered(
 ) -> bool:
     """Returns True if the erasure `entry` covers `found`. In a category, it spares newer keys and
     their records. For a key, `suffix` is the end of its state key, starting with the author."""
+    if isinstance(found, SourceEntry) and entry.records:
+        return not set(entry.records).isdisjoint(found.records)
     if (category := entry.category) is None:
         return True
+    if isinstance(found, SourceEntry):  # Its unmapped details could belong to any category.
+        return found.stored_ms <= category_scope(scope_of(state, patient), category).erased_ms
     if isinstance(found, RecordEntry):
         is_in_category = found.content is not None and found.content.category == category
         is_begun = entry.status != "dividing"

@@ -31,10 +31,12 @@ from ledger.records.erasure_scope import START, Found, walk_scope
 from ledger.records.legal_holds import holds_on, last_lifted_ms
 from ledger.records.moves import erase_in_copies
 from ledger.records.scopes import check_open, close, finish_erasure, is_record_erased, set_tombstone
+from ledger.records.sources import withdraw
 from ledger.request import Request
 from ledger.schema.care import (
     ATTESTATION,
     ERASED_RECORD,
+    ERASURE,
     PART_RECORDS_MAX,
     TOMBSTONE,
     AttestationEntry,
@@ -46,7 +48,7 @@ from ledger.schema.care import (
     Walk,
 )
 from ledger.schema.identity import OWNER, PRINCIPAL
-from ledger.schema.record import RECORD, RecordEntry
+from ledger.schema.record import RECORD, RecordEntry, SourceEntry
 from ledger.schema.table import time_bytes
 from ledger.state import EntryReader
 
@@ -296,6 +298,7 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
         if found.hashes and isinstance(found.entry, RecordEntry):
             versions = (found.entry.version,)
             hashes += erase_in_copies(request, found.record, versions, TombstoneEntry(erasure))
+        cost += _withdraw_source(request, entry, found)
         if entry.records or entry.category:  # Otherwise, the request covers all files anyway.
             files += _remaining_files(request, entry, found)
         walk, cost = found.walk, cost + 1 + len(found.files)
@@ -306,6 +309,21 @@ def _write_tombstones(request: Request, erasure: bytes, entry: ErasureEntry) -> 
     if status == "erased" and entry.category is not None:
         finish_erasure(request, owner_of(erasure), entry.category)
     return _advance(request, entry, status, walk, hashes)
+
+
+def _withdraw_source(request: Request, entry: ErasureEntry, found: Found) -> int:
+    """Withdraws a source message from before a wide request that was divided into records, because
+    its unmapped details are in no record. Returns the cost of `found`, as a number of entries."""
+    if not isinstance(source := found.entry, SourceEntry):
+        return 0
+    cost = len(source.records) // 16
+    is_stored = source.ciphertext and TOMBSTONE.get(request.state, source.ciphertext) is None
+    if is_stored and source.stored_ms <= entry.requested_ms:
+        whole = ERASURE.get(request.state, entry.request) or entry
+        if not whole.records:
+            withdraw(request, source.author, found.source)
+            cost += STEP_ENTRIES_MAX // STEP_HASHES_MAX
+    return cost
 
 
 def _advance(

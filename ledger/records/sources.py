@@ -6,11 +6,10 @@ A source is not a record and has no category key, so no consent, grant or custod
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.authority import is_organization_suspended
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.moves import own_record
-from ledger.records.scopes import is_record_erased, scope_of, set_tombstone
+from ledger.records.scopes import is_record_erased, set_tombstone
 from ledger.request import Request
 from ledger.schema.care import TOMBSTONE, TombstoneEntry
 from ledger.schema.record import (
@@ -20,6 +19,7 @@ from ledger.schema.record import (
     SourceErase,
     SourcePut,
 )
+from ledger.succession import acting_for
 
 
 def put(request: Request, action: SourcePut) -> None:
@@ -35,7 +35,9 @@ def put(request: Request, action: SourcePut) -> None:
     entry = SOURCE.get(state, owner_of(action.source), request.author, action.source)
     if entry is None:
         now_ms = request.block.timestamp_ms
-        entry = SourceEntry(action.records, action.ciphertext, action.key_commitment, now_ms, ())
+        entry = SourceEntry(
+            request.member, action.records, action.ciphertext, action.key_commitment, now_ms, ()
+        )
     elif action.ciphertext is not None or not set(entry.records) <= set(action.records):
         raise Rejected("record.exists", "source")
     transactions = (*entry.transactions, request.transaction_id)[:SOURCE_TRANSACTIONS_MAX]
@@ -50,18 +52,21 @@ def put_weight(action: SourcePut) -> int:
 
 
 def erase(request: Request, action: SourceErase) -> None:
-    """Withdraws a source, and erases its content unless a legal hold keeps it."""
-    state, patient = request.state, owner_of(action.source)
-    entry = SOURCE.get(state, patient, request.author, action.source)
+    """Withdraws a source of the sender's organization, or of a member that it succeeds."""
+    if acting_for(request.state, action.author) != request.member:
+        raise Rejected("record.not_author", "author")
+    withdraw(request, action.author, action.source)
+
+
+def withdraw(request: Request, author: str, source: bytes) -> None:
+    """Makes a source unreadable, and erases its content unless a legal hold keeps it."""
+    state, patient, owner = request.state, owner_of(source), organization_owner(author)
+    entry = SOURCE.get(state, patient, owner, source)
     if entry is None or entry.ciphertext is None:
         raise Rejected("record.unknown", "source")
-    erased = action.erased
-    is_due = erased is not None and erased in entry.records and is_record_erased(state, erased)
-    is_due |= any(entry.stored_ms <= it.finished_ms for it in scope_of(state, patient).categories)
-    is_stored = TOMBSTONE.get(state, entry.ciphertext) is None
-    # A suspended member must finish erasures, but must not destroy any other evidence.
-    if is_organization_suspended(state, request.member) and not (is_due and is_stored):
-        raise Rejected("organization.suspended", "source")
-    SOURCE.put(state, patient, request.author, action.source, entry=replace(entry, withdrawn=True))
-    if is_stored and (is_due or not is_held(state, patient, None, request.member)):
-        set_tombstone(request, entry.ciphertext, TombstoneEntry(action.source))
+    if TOMBSTONE.get(state, entry.ciphertext) is not None:
+        return
+    if not is_held(state, patient, None, author):
+        set_tombstone(request, entry.ciphertext, TombstoneEntry(source))
+    elif not entry.withdrawn:
+        SOURCE.put(state, patient, owner, source, entry=replace(entry, withdrawn=True))

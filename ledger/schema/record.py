@@ -116,14 +116,13 @@ class SourcePut(Record, frozen=True, tag="source.put"):
 
 
 class SourceErase(Record, frozen=True, tag="source.erase"):
-    """Withdraws a source message and erases it. A legal hold keeps its ciphertext, unless `erased`
-    names an erased record that the message states, or a category has been erased since it came.
+    """Withdraws a source message of `author`, and erases it unless a legal hold keeps it.
 
-    Sender: the gateway of the author.
+    Sender: the gateway of the author or of its successor.
     """
 
     source: RecordId
-    erased: RecordId | None
+    author: MemberId
 
 
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
@@ -272,6 +271,7 @@ class SourceEntry(Record, frozen=True):
     """A source message, the `records` that it states, and the `transactions` that mapped it. Only
     the entry under the patient in the source's id says whether it is `withdrawn`."""
 
+    author: MemberId
     records: StatedRecords
     ciphertext: Hash | None
     key_commitment: KeyCommitment | None

@@ -142,7 +142,7 @@ def _restriction(harness: Harness) -> list[Prepared]:
                 record, 1, restricted, 0, digest("sealed again"), digest("k"), digest("carl's")
             ),
             SourcePut(record_of("carl", "message"), (record,), digest("source"), digest("k")),
-            SourceErase(record_of("carl", "message"), None),
+            SourceErase(record_of("carl", "message"), "hospital-a"),
         )
     ]
 

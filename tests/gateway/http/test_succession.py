@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from base64 import b64decode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -21,18 +22,21 @@ from client.crypto.handover import seal_handover
 from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, recipient
 from gateway.epcis.service.supply import DEFAULTS
+from gateway.hl7v2.message import parse
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.governance import queries as governance_queries
-from ledger.ids import organization_owner
-from ledger.schema.care import ErasureApprove, ErasureRequest
+from ledger.ids import new_case_id, organization_owner
+from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPlace
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, ProposalVote, Subject
 from ledger.schema.goods import EVENT
 from ledger.schema.identity import OrganizationRekey
+from ledger.schema.record import SOURCE
 from ledger.schema.succession import HandoverOffer, KeyRange
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
 from tests.gateway.harness import SECRET
+from tests.gateway.hl7v2.feeds import LAB, oru, pid
 from tests.gateway.http.harness import (
     Harness,
     Hospital,
@@ -42,6 +46,7 @@ from tests.gateway.http.harness import (
     settled,
     transaction,
 )
+from tests.gateway.http.helpers import erase
 
 A, B, NEW = "hospital-a", "hospital-b", "clinic"
 
@@ -152,6 +157,33 @@ async def test_successor_grants_keys_only_for_logged_accesses(
             before = len(harness.accesses(liz.principal))
             assert (await reader.get(path)).document["resourceType"] == "Observation"
             assert len(harness.accesses(liz.principal)) == before + 1
+
+
+@pytest.mark.parametrize("has_successor", [True, False])
+async def test_source_messages_outlast_their_author_and_remain_erasable(
+    harness: Harness, *, has_successor: bool
+) -> None:
+    (liz, _), a, b = await patient_of_b(harness), harness.a, harness.b
+    sent = [oru(it, pid("Liz-1", "Liz^Anna"), f"O{it}", K=it) for it in (1, 2)]
+    for each in sent:
+        await b.gateway.intake.accept(LAB, each, parse(each))
+    stored = (entry for _, entry in SOURCE.scan(harness.solo.store.state))
+    kept, misfiled = sorted(stored, key=lambda entry: entry.stored_ms)
+    hold = new_case_id(liz.principal, bytes(16), b.staff["administrator"].principal)
+    await harness.submit(b.staff["administrator"], HoldPlace(hold, None, None))
+    await b.gateway.writer.retract(min({*misfiled.records} - {*kept.records}), 2)
+    await b_leaves(harness, a if has_successor else None)
+    a.staff |= {"liz": liz}
+    await permit(harness, liz, A)
+    url = f"{a.runner.url}/v1/gateway/patients/{liz.principal.hex()}/messages"
+    for who, expected in (("liz", sent[:1] if has_successor else []), ("service", [])):
+        items = (await a.get(url, who=who)).document["items"]
+        assert [b64decode(each["data"]) for each in items] == expected
+    await harness.submit(a.staff["administrator"], HoldLift(hold))
+    await settled(a)
+    assert patient_queries.is_erased(harness.solo.store.state, misfiled.ciphertext) == has_successor
+    await erase(harness, liz.principal, min({*kept.records} - {*misfiled.records}))
+    assert patient_queries.is_erased(harness.solo.store.state, kept.ciphertext)
 
 
 async def test_successor_of_a_successor_also_has_the_keys(harness: Harness, tmp_path: Path) -> None:

@@ -409,7 +409,7 @@ def erase_source(_: EdgeCaseHarness, run: str) -> Scenario:
     yield step
     stored = SourcePut(source, (record,), digest(f"misfiled {run}"), digest("commitment"))
     yield by("hospital-a-service", put(record), stored)
-    yield example("hospital-a-service", SourceErase(source, record))
+    yield example("hospital-a-service", SourceErase(source, "hospital-a"))
 
 
 def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:

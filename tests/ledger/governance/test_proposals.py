@@ -6,17 +6,25 @@ import pytest
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage, Rejected
-from ledger.access.patient_queries import attestations
+from ledger.access.patient_queries import attestations, is_erased
 from ledger.actions import ACTION, Action, decode_action
 from ledger.execute import ExecutionFailed, check
 from ledger.governance import queries as governance_queries
 from ledger.governance.voting import PROPOSAL_MS, count
 from ledger.ids import organization_owner
+from ledger.records.erasures import STEP_HASHES_MAX
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry, StorageDeclare
 from ledger.schema.fields import Side
 from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnroll, SuspensionEntry
-from ledger.schema.record import CategoryOpen, RecordAmend, RecordRetract, SourceErase, SourcePut
+from ledger.schema.record import (
+    SOURCE,
+    CategoryOpen,
+    RecordAmend,
+    RecordRetract,
+    SourceErase,
+    SourcePut,
+)
 from tests.ledger.consent_harness import (
     ANNA,
     access,
@@ -330,22 +338,28 @@ def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> No
     assert harness.submit("admin-b", StorageDeclare(None)) == OK
 
 
-def test_suspended_organization_erases_only_the_sources_of_erased_records(harness: Harness) -> None:
+def test_sources_of_a_suspended_organization_go_only_with_their_records(harness: Harness) -> None:
     harness.register("bert", "gateway-b")
     record, source = record_of("bert", "x-ray"), record_of("bert", "message")
     stored, erased = (
         SourcePut(source, (record,), digest("m"), digest("k")),
-        SourceErase(source, record),
+        SourceErase(source, "hospital-b"),
     )
     asked = erasure(patient="bert", record=record)
     assert harness.submit("gateway-b", put(record), stored) == OK
     assert harness.submit("gateway-a", stored).code == "record.not_author"
-    assert harness.submit("gateway-a", erased).code == "record.unknown"
-    assert harness.submit("bert", asked) == OK
-    assert harness.submit("admin-b", ErasureApprove(asked.erasure)) == OK
+    assert harness.submit("gateway-a", erased).code == "record.not_author"
+    for name in map(str, range(STEP_HASHES_MAX)):
+        more = SourcePut(record_of("bert", name), (record,), digest(name), digest("k"))
+        assert harness.submit("gateway-b", more) == OK
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
-    assert harness.submit("gateway-b", SourceErase(source, None)).code == SUSPENDED.code
-    assert [harness.submit("gateway-b", erased).code for _ in range(2)] == ["ok", SUSPENDED.code]
+    assert harness.submit("gateway-b", erased) == SUSPENDED
+    assert harness.submit("bert", asked) == OK
+    assert harness.submit("admin-r", ErasureApprove(asked.erasure)) == OK
+    assert harness.submit("gateway-b", ErasureAttest(asked.erasure)).code == "erasure.not_erased"
+    assert harness.submit("admin-r", ErasureApprove(asked.erasure)) == OK
+    assert all(is_erased(harness.state, it.ciphertext) for _, it in SOURCE.scan(harness.state))
+    assert harness.submit("gateway-b", ErasureAttest(asked.erasure)) == OK
 
 
 @pytest.mark.guarantee("P44")
