@@ -209,7 +209,6 @@ class Sender:
         for row, entry in zip(rows, reply.document()["entry"], strict=False):
             is_new = entry["response"]["status"].startswith("201")
             if entry["response"]["status"].startswith("304"):
-                self._spool.kept.append(row.place)
                 self._finish(row, "kept")
             else:
                 self._finish(row, "created" if is_new else "existing" if row.size else "deleted")
@@ -240,6 +239,9 @@ class Sender:
         if code == "resource.unknown" and not row.size:
             self._finish(row, "deleted")
             return
+        if code == "record.retracted" and row.type != "Patient":
+            self._leave_out(row, "kept")
+            return
         rows = [row] if is_erased else cycle
         failed: Iterator[tuple[Row, InvalidMessage]] = ((each, problem) for each in rows)
         if any(each.name == row.owner for each in rows):
@@ -255,11 +257,13 @@ class Sender:
                 self._spool.reject(each.place, error)
                 self._advance()
 
-    def _leave_out(self, erased: Row) -> None:
-        self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", erased.name)
-        self._finish(erased, "erased")
+    def _leave_out(self, row: Row, outcome: str = "erased") -> None:
+        self._spool.run("UPDATE resource SET size = 0 WHERE name = ?", row.name)
+        self._finish(row, outcome)
 
     def _finish(self, row: Row, outcome: str) -> None:
+        if outcome == "kept":
+            self._spool.kept.append(row.place)
         self._spool.counts[outcome] += self._spool.move(row.name, "queued", "done")
         self._advance()
 

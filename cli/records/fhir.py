@@ -58,7 +58,7 @@ async def import_command(session: Session, path: Path, source: str) -> None:
     print_document({**counts, "skipped": dict(sorted(spool.skipped.items()))})
     if not wants_json():
         for place in spool.kept:
-            print_progress(f"{place} was not imported again, because it could undo a later change.")
+            print_progress(f"{place} was not imported, because it could undo a later change.")
     if counts["erased"] and not wants_json():
         print_progress(f"Erased data was left out. If any of it is new, {NEW_CARE}.")
     if unresolved and not wants_json():

@@ -103,7 +103,7 @@ class _Request:
 
     @property
     def _requested(self) -> list[str]:
-        return self.fields.get("scope", "").split()[:SCOPES_MAX]
+        return self.fields.get("scope", "").split()
 
     def fault(self, call: Call) -> tuple[str, str] | None:
         """Returns (OAuth error code, description) if the request is invalid, or else None."""
@@ -117,8 +117,9 @@ class _Request:
             return "invalid_request", "aud must be the FHIR base URL of this server"
         if not get("state"):
             return "invalid_request", "state is required"
-        if not self.types:
-            return "invalid_scope", "request a scope that only reads, such as patient/*.rs"
+        if not self.types or len(self._requested) > SCOPES_MAX:
+            fix = f"request 1 to {SCOPES_MAX} scopes that only read, such as patient/*.rs"
+            return "invalid_scope", fix
         return None
 
     def redirect(self, **result: str) -> str:

@@ -67,7 +67,7 @@ BATCH_RECORDS_MAX: Final = 128
 BATCH_BYTES: Final = 1 << 20
 """The maximum number of bytes of record content that are indexed at once. Parsed JSON can take 50
 times as much memory."""
-HISTORY_VERSIONS_MAX: Final = 100
+PAST_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -542,7 +542,7 @@ def _listing(
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
     """Returns a record's latest versions up to number `last`, newest first. Leaves out those from
     before it moved into `category`, which a reader of that category may not be permitted to see."""
-    count = min(last, HISTORY_VERSIONS_MAX)
+    count = min(last, PAST_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):
         if each.content is not None and each.content.category != category:

@@ -14,9 +14,11 @@ from client.fhir_json import Number, Value
 from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.identity import etag, instant, record_id
 from gateway.fhir.names import Resource
+from gateway.fhir.outcome import Issue
 from gateway.fhir.outcome import outcome as operation_outcome
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
+from gateway.index.record_index import PAST_VERSIONS_MAX
 from gateway.records.reading import Opened
 from gateway.repository import errors, patient_searches
 from gateway.repository.context import Context
@@ -102,7 +104,7 @@ async def of_types(context: Context, types: Sequence[str], inputs: Inputs) -> Re
     if context.searchable is None:
         await context.confirm_consents()
 
-    def fetch() -> tuple[list[Version], Position | None]:
+    def fetch() -> tuple[list[Version], Position | None, list[Issue]]:
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position)
         context.omitted.changed = found.changed
@@ -112,12 +114,30 @@ async def of_types(context: Context, types: Sequence[str], inputs: Inputs) -> Re
                 for each in found.versions
                 if each.version in wanted.numbers(state, each.record)
             ]
-        return page, found.next
+            cut = [_cut_warning(it) for it in found.versions if _is_cut_after(state, wanted, it)]
+        return page, found.next, cut
 
-    page, following = await context.in_search_thread(fetch)
+    page, following, cut = await context.in_search_thread(fetch)
     outcomes = await _opened(context, page)
-    bundle = await context.in_thread(lambda: _bundle(context, inputs.path, page, outcomes))
+    bundle = await context.in_thread(lambda: _bundle(context, inputs.path, page, outcomes, cut))
     return {**bundle, "link": inputs.links(following)}
+
+
+def _is_cut_after(state: StateReader, wanted: _Selection, listed: Version) -> bool:
+    """Returns whether `listed` is a record's oldest indexed version, and older ones are wanted."""
+    current = queries.record(state, listed.record)
+    if current is None:
+        return False
+    last_past = current.version if current.retracted else current.version - 1
+    if listed.version != last_past - PAST_VERSIONS_MAX + 1:
+        return False
+    return any(each < listed.version for each in wanted.numbers(state, listed.record)[:1])
+
+
+def _cut_warning(oldest: Version) -> Issue:
+    text = f"this list has only the latest {PAST_VERSIONS_MAX} past versions of each resource"
+    fix = f"read {oldest.type}/{record_id(oldest.record)}/_history for the others"
+    return Issue("incomplete", "search.truncated", text, ("http.url",), fix, "warning")
 
 
 async def _opened(context: Context, page: Sequence[Version]) -> dict[Version, Opened | ReadError]:
@@ -143,11 +163,12 @@ def _bundle(
     path: str,
     page: Sequence[Version],
     outcomes: Mapping[Version, Opened | ReadError],
+    cut: Sequence[Issue] = (),
 ) -> Resource:
     entries: list[Value] = [
         entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
     ]
-    if warnings := list(context.warnings()):
+    if warnings := [*context.warnings(), *cut]:
         # Every history entry needs a request and a response (bdl-3, bdl-4).
         request: Resource = {"method": "GET", "url": path[1:]}
         entries.append(

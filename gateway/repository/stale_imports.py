@@ -1,50 +1,72 @@
-"""Recognizes an import that would only undo what a feed or a person has written since."""
+"""Keeps an import from undoing what a feed or a person has written.
 
+An import may replace its own work. Anyone else's change stays, unless the source's is dated later.
+"""
+
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import partial
 
 from client.bundle import objects_at
-from client.fhir_json import Value, parse
+from gateway.fhir.bundles import Entry
 from gateway.fhir.names import SENDER_TAG
-from gateway.fhir.planning import Step
+from gateway.fhir.outcome import Issue, problem_for
+from gateway.index.outside_names import ClientId
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.naming import IMPORTED_ID
-from gateway.repository.resources import with_drug_description
+from gateway.repository.resources import resource_of
+from ledger import queries
 
 
-async def is_stale(context: Context, step: Step, record: bytes, current: int) -> bool:
-    """Returns whether `step` imports content that `record` had before someone else changed it.
-    `current` is the stored version's number. Reading the versions is logged, and the answer is True
-    if one of them cannot be read."""
-    caller, request = context.caller, step.entry.request
-    assert request is not None, "a validated bundle entry must have a request"
-    is_import = caller.is_service and IMPORTED_ID.fullmatch(request.own_id or "")
-    if not is_import or step.action != "update" or current == 1 or request.if_match is not None:
+async def is_stale(context: Context, entry: Entry, record: bytes, current: int) -> bool:
+    """Returns whether `entry` is an import that must not replace or delete version `current` of
+    `record`. Reading that version is logged, and the answer is True if it cannot be read."""
+    if current <= 1 or not _is_import(context, entry):
         return False
-    is_edited = False
-    for version in range(current, 0, -1):
-        (opened,) = await context.read_stored([(record, version)])
-        if not isinstance(opened, Opened):
-            return True
-        if version == current and _is_newer(context, step, opened.entry.timestamp_ms):
-            return False
-        stored = await context.in_thread(partial(parse, opened.content))
-        if not isinstance(stored, dict):
-            return True
-        # A feed writes as the gateway's service, which may also run the import.
-        systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
-        is_own = opened.entry.actor == caller.requester.principal and SENDER_TAG not in systems
-        is_edited |= not is_own
-        may_compare = is_own or caller.may("r", step.type)
-        if may_compare and await context.in_thread(partial(_is_same, stored, step.resource)):
-            return is_edited
-    return False
+    (opened,) = await context.read_stored([(record, current)])
+    if not isinstance(opened, Opened):
+        return True
+    stored = await context.in_thread(partial(resource_of, opened))
+    # A feed writes as the gateway's service, which may also run the import.
+    systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
+    is_own = opened.entry.actor == context.requester.principal and SENDER_TAG not in systems
+    return not is_own and not _is_newer(context, entry, opened.entry.timestamp_ms)
 
 
-def _is_newer(context: Context, step: Step, stored_ms: int) -> bool:
+def check_not_deleted(
+    context: Context, created: Mapping[ClientId, Entry], earlier: Mapping[ClientId, Sequence[bytes]]
+) -> None:
+    """Raises `FhirProblem` (410) for each `created` entry that imports a resource which someone
+    else has deleted. `earlier` has the deleted records that once had each id. Blocking."""
+    text = "the resource was deleted after it was imported"
+    fix = "leave it out, or set its meta.lastUpdated to the current time to create it again"
+    issues = []
+    for name, records in earlier.items():
+        entry = created[name]
+        deletions = filter(None, (queries.record(context.store.chain.state, it) for it in records))
+        last = max(deletions, key=lambda each: each.timestamp_ms, default=None)
+        if last is None or last.actor == context.requester.principal:
+            continue
+        if _is_import(context, entry) and not _is_newer(context, entry, last.timestamp_ms):
+            where = (entry.request_expression("url"),)
+            issues.append(Issue("deleted", "record.retracted", text, where, fix))
+    if (error := problem_for(410, issues)) is not None:
+        raise error
+
+
+def _is_import(context: Context, entry: Entry) -> bool:
+    request = entry.request
+    assert request is not None, "a validated bundle entry must have a request"
+    # A write with If-Match, like a patch, takes the stored version into account.
+    is_blind = request.if_match is None and request.based_on is None
+    has_imported_id = IMPORTED_ID.fullmatch(request.own_id or "") is not None
+    return context.caller.is_service and is_blind and has_imported_id
+
+
+def _is_newer(context: Context, entry: Entry, stored_ms: int) -> bool:
     """Returns whether the source updated the resource between `stored_ms` and now."""
-    match step.entry.resource:
+    match entry.resource:
         case {"meta": {"lastUpdated": str(text)}}:
             try:
                 updated_ms = datetime.fromisoformat(text).timestamp() * 1_000
@@ -52,17 +74,3 @@ def _is_newer(context: Context, step: Step, stored_ms: int) -> bool:
                 return False
             return stored_ms < updated_ms <= context.store.chain.clock.wall_ms()
     return False
-
-
-def _is_same(one: Value, other: Value) -> bool:
-    """Compares content, except for references that only one of two imports could resolve."""
-    if isinstance(one, dict) and isinstance(other, dict):
-        if isinstance(one.get("reference"), str) != isinstance(other.get("reference"), str):
-            return True
-        if all(isinstance(it.get("medicationReference"), dict) for it in (one, other)):
-            # The gateway adds this description, so it is not part of the export.
-            one, other = with_drug_description(one, []), with_drug_description(other, [])
-        return one.keys() == other.keys() and all(_is_same(one[it], other[it]) for it in one)
-    if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_is_same, one, other))
-    return one == other

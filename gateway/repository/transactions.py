@@ -31,7 +31,7 @@ from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganizat
 from gateway.fhir.patient_links import without_links
 from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
 from gateway.fhir.references import references, relative
-from gateway.fhir.search.extract import referenced_records
+from gateway.fhir.search.extract import VALUES_MAX, extract, referenced_records
 from gateway.index.record_index import IndexItem
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
@@ -45,7 +45,7 @@ from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
 from gateway.repository.shared_drugs import with_shared_drug
-from gateway.repository.stale_imports import is_stale
+from gateway.repository.stale_imports import check_not_deleted, is_stale
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
@@ -261,6 +261,7 @@ class Transaction:
         """Plans the changes, given the ids that each condition has `found`."""
         # Names and patients come from the index. The snapshot follows, so that it has them all.
         earlier = naming.check_unused(self._store, self._entries)
+        check_not_deleted(self._context, self._names, earlier)
         if found:
             for each in self._entries:
                 self._patients.check_references(each, found)
@@ -274,6 +275,7 @@ class Transaction:
             naming.check_may_set(self._context, state, {it.record: it.step for it in self.changes})
         self._check_expected_patient(self.changes)
         self._check_deletions(self.changes)
+        _check_identifiers(self.changes)
         self._results = {each.entry.index: _unwritten_result(each) for each in planned.steps}
 
     async def _check_dangling(self) -> None:
@@ -353,11 +355,14 @@ class Transaction:
         self.changes = [each for each in self.changes if each.step.entry.index not in unchanged]
 
     async def _drop_stale_imports(self) -> None:
-        """Drops the imported updates that would undo a later change. Their status is 304."""
-        for each in tuple(self.changes):
-            if await is_stale(self._context, each.step, each.record, each.version - 1):
+        """Drops the imported changes that could undo a later one. Their status is 304."""
+        planned = tuple(self.changes)
+        for each in planned:
+            if await is_stale(self._context, each.step.entry, each.record, each.version - 1):
                 self._results[each.step.entry.index] = StepResult(each.step, 304, each.step.id)
                 self.changes.remove(each)
+        if len(self.changes) < len(planned):  # What stays may refer to what is still deleted.
+            await self._context.in_thread(partial(self._check_deletions, self.changes))
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:
@@ -634,6 +639,18 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
             raise problem(412, "record.other_version", text, place("ifMatch"))
     if (error := problem_for(409, known)) is not None:
         raise error
+
+
+def _check_identifiers(changes: Sequence[_Change]) -> None:
+    """Rejects a resource with more identifiers than are indexed. It could match any identifier, so
+    it would block every such condition on its type."""
+    for each in changes:
+        is_large = each.content.count(b"{") > VALUES_MAX  # This spares most writes the extraction.
+        if is_large and "identifier" in extract(each.step.resource or {}).cut:
+            text = "the resource has too many identifiers to index"
+            fix = f"keep at most {VALUES_MAX}, or fewer if they are long or have several types"
+            where = f"{each.step.entry.resource_expression}.identifier"
+            raise problem(422, "search.partly_indexed", text, where, fix=fix)
 
 
 def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None]:

@@ -36,9 +36,6 @@ from ledger.state import DecodedState
 _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_NAMESPACE: Final = "staff names"
 NAME_LENGTH_MAX: Final = 200
-APPOINTMENTS_SCAN_MAX: Final = 1_024
-"""The maximum number of appointments, including ended ones, that are read to find a patient's
-proxies."""
 TRANSACTION_NAMES_MAX: Final = 16
 
 
@@ -159,7 +156,7 @@ class ReaderIntroducer:
         proxies = [
             proxy
             for each in governors
-            for proxy, entry in APPOINTMENT.page(state, each, APPOINTMENTS_SCAN_MAX)
+            for proxy, entry in APPOINTMENT.scan(state, each)
             if is_active(entry, at_ms)
         ]
         people = list(dict.fromkeys((*governors, *proxies)))

@@ -49,6 +49,7 @@ _FOUND: Final = ResponseSpec(
     200, "the requested resource or bundle", (Media(FHIR_JSON, _RESOURCE),)
 )
 _UNCHANGED: Final = ResponseSpec(304, "the client already has this version")
+_KEPT: Final = ResponseSpec(304, "an import was not applied, because it could undo a later change")
 _CREATED: Final = ResponseSpec(201, "created", (Media(FHIR_JSON, _RESOURCE),))
 _EXISTING: Final = ResponseSpec(
     200, "the resource already existed or was updated", (Media(FHIR_JSON, _RESOURCE),)
@@ -248,7 +249,7 @@ FHIR_ROUTES: Final = (
             "Update or create a resource, or correct a Patient with Medlock-Correction",
             as_handler(writes.update),
             fhir("u"),
-            (_EXISTING, _CREATED),
+            (_EXISTING, _CREATED, _KEPT),
             _JSON_BODY,
         )
     ),
@@ -272,7 +273,7 @@ FHIR_ROUTES: Final = (
             "Mark a resource as entered in error",
             as_handler(writes.delete),
             fhir("d"),
-            (_DELETED, ResponseSpec(204, "deleted")),
+            (_DELETED, ResponseSpec(204, "deleted"), _KEPT),
         )
     ),
 )

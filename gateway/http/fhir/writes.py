@@ -107,12 +107,12 @@ async def _commit(context: RequestContext, writes: EntryWrites) -> web.Response:
     headers: dict[str, str] = {}
     if result.version is not None and result.updated_ms is not None:
         headers |= version_headers(result.version, result.updated_ms)
-    if result.step.action == "delete":
-        if context.prefer.returns == "OperationOutcome":
-            return resource_response(
-                _outcome("deleted", "the resource was marked as entered in error"), headers=headers
-            )
-        return web.Response(status=204, headers=headers)
+    if result.status == 204 and context.prefer.returns == "OperationOutcome":
+        return resource_response(
+            _outcome("deleted", "the resource was marked as entered in error"), headers=headers
+        )
+    if result.status in {204, 304}:
+        return web.Response(status=result.status, headers=headers)
     if result.version is None and result.status == 200:
         return await _existing(context, result)
     if result.fhir_id is not None and result.version is not None:

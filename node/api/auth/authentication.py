@@ -217,9 +217,11 @@ def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None)
 
 def _granted(requested: str | None, known: KnownPrincipal) -> frozenset[AnyScope]:
     allowed = known.scopes - known.withheld
-    granted = (
-        allowed if requested is None else narrowed(allowed, set(requested.split()[:SCOPES_MAX]))
-    )
+    names = (requested or "").split()
+    if len(names) > SCOPES_MAX:
+        cause = f"the request has more than {SCOPES_MAX} scopes"
+        raise oauth_error("scope", cause, "use * as the resource type", "invalid_scope")
+    granted = allowed if requested is None else narrowed(allowed, set(names))
     if not granted:
         raise oauth_error(
             "scope",

@@ -97,7 +97,7 @@ RSA_EXPONENT_MIN: Final = 65_537
 RSA_EXPONENT_MAX: Final = (1 << 32) - 1
 TOKEN_LIFE_S: Final = 300
 SCOPES_MAX: Final = 64
-"""The maximum number of scopes in a token request. Further scopes are ignored."""
+"""The maximum number of scopes in a token request."""
 TOKENS_MAX: Final = 16_384
 
 # Co-signing

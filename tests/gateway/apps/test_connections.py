@@ -118,6 +118,7 @@ async def test_a_bad_authorization_request_gets_no_code(
         ("aud", app.harness.b.base, "invalid_request"),
         ("state", None, "invalid_request"),
         ("response_type", "token", "unsupported_response_type"),
+        ("scope", "patient/Goal.r " * 65, "invalid_scope"),
         ("scope", "launch/patient system/*.rs patient/*.write", "invalid_scope"),
     ):
         location = (await app.authorize(**{name: value})).headers["Location"]

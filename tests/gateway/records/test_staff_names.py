@@ -64,6 +64,24 @@ async def test_reader_is_disclosed_to_the_patient_once(harness: Harness, staff: 
             name_for(harness, other, harness.b.clinician)
 
 
+@pytest.mark.long
+async def test_former_proxies_do_not_hide_an_active_one(harness: Harness, staff: Path) -> None:
+    (record,) = await harness.register(b"{}")
+    proxies = [new_wallet("proxy", None, harness.hospitals.random) for _ in range(1_025)]
+    guardian = max(proxies, key=lambda each: each.principal)
+    for proxy in proxies:
+        builder = harness.builder(harness.anna)
+        builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("consent",)), new=True)
+        if proxy is not guardian:
+            builder.add(ProxyRevoke(harness.anna.principal, proxy.principal))
+        assert (await harness.finish(builder)).ok
+    consent, consumers = await harness.grant(), Consumers(harness, harness.b)
+    async with consumers.following(ReaderIntroducer(harness.b.chain, names_in(staff))):
+        await log(harness, harness.b, consent, records=[record])
+        await consumers.settled()
+    assert name_for(harness, guardian, harness.b.clinician) == NAME
+
+
 async def test_no_disclosure_without_a_name_or_by_another_organization(
     harness: Harness, staff: Path
 ) -> None:

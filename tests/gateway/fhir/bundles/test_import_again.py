@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from gateway.fhir.identity import instant
+from gateway.fhir.identity import IMPORT_ID_DIGITS, instant
 from tests.gateway.fhir.bundles.importer import Importer
 from tests.gateway.hl7v2.feeds import MRN, Ward, message, pid
-from tests.gateway.http.harness import patient
+from tests.gateway.http.harness import Harness, observation, patient
 
 
 @pytest.mark.slow
@@ -51,8 +51,69 @@ async def test_stopped_prescription_stays_stopped(
     importer.write("b.ndjson", [{"resourceType": "Practitioner", "id": "d"}])
     for time in ("2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z"):
         assert await imported(meta={"lastUpdated": time}) == ("stopped", 1)
-    for status in ("on-hold", "completed", "on-hold"):
-        assert await imported(status=status) == (status, 0)
-    assert await imported() == ("on-hold", 1)
+    assert await imported(status="on-hold") == ("stopped", 1)  # It may be an even older export.
+    deletion = {"request": {"method": "DELETE", "url": "MedicationRequest/m"}}
+    bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [deletion]}
+    importer.write("b.ndjson", [bundle])
+    assert await imported() == ("stopped", 1)
+    importer.write("b.ndjson", [])
     now = instant(importer.harness.clock.now_ms)
     assert await imported(meta={"lastUpdated": now}) == ("active", 0)
+    assert await imported(status="completed") == ("completed", 0)
+
+
+@pytest.mark.slow
+@pytest.mark.threads
+async def test_deleted_resource_stays_deleted(importer: Importer) -> None:
+    async def delete(*types: str) -> None:
+        for kind in types:
+            for each in await importer.stored(kind):
+                assert (
+                    await importer.harness.a.ask("DELETE", f"/{kind}/{each['id']}")
+                ).status == 204
+
+    result = observation("Patient/p", id="o", device={"reference": "Device/d"})
+    device = {"resourceType": "Device", "id": "d", "serialNumber": "1"}
+    importer.write("a.ndjson", [patient("Ames", id="p"), result, device])
+    assert await importer.counts() == {"created": 3}
+    await delete("Observation")
+    derived = observation("Patient/p", id="n", derivedFrom=[{"reference": "Observation/o"}])
+    importer.write("b.ndjson", [derived])
+    assert await importer.counts() == {"created": 1, "existing": 2, "kept": 1}
+    now = instant(importer.harness.clock.now_ms)
+    importer.write("b.ndjson", [result | {"meta": {"lastUpdated": now}}])
+    assert await importer.counts() == {"created": 1, "existing": 2}
+    await delete("Observation")
+    assert await importer.counts() == {"existing": 2, "kept": 1}
+    await delete("Device")
+    assert await importer.counts() == {"existing": 1, "kept": 2}
+    assert await importer.stored("Observation") == []
+
+
+@pytest.mark.slow
+@pytest.mark.threads
+async def test_kept_resource_keeps_what_it_refers_to(importer: Importer) -> None:
+    result = observation("Patient/p", id="o", device={"reference": "Device/d"})
+    device = {"resourceType": "Device", "id": "d", "serialNumber": "1"}
+    importer.write("a.ndjson", [patient("Ames", id="p"), result, device])
+    await importer.counts()
+    (stored,) = await importer.stored("Observation")
+    await importer.harness.a.put(f"/Observation/{stored['id']}", stored | {"status": "amended"})
+    entries = [{"request": {"method": "DELETE", "url": it}} for it in ("Observation/o", "Device/d")]
+    importer.write(
+        "a.ndjson", [{"resourceType": "Bundle", "type": "transaction", "entry": entries}]
+    )
+    outcome = await importer.run()
+    assert [outcome.document[it] for it in ("kept", "deleted", "rejected")] == [1, 0, 1]
+
+
+async def test_single_request_with_an_imported_id(harness: Harness) -> None:
+    name = "a" * IMPORT_ID_DIGITS
+    url, liz = f"/Observation/{name}", (await harness.liz())[0].hex()
+    result = observation(f"Patient/{liz}", id=name)
+    assert (await harness.a.put(url, result, who="service")).status == 201
+    assert (await harness.a.put(url, result | {"status": "amended"})).status == 200
+    assert (await harness.a.put(url, result, who="service")).status == 304
+    assert (await harness.a.ask("DELETE", url, who="service")).status == 304
+    assert (await harness.a.ask("DELETE", url)).status == 204
+    assert (await harness.a.put(url, result, who="service")).status == 410

@@ -30,14 +30,12 @@ async def test_warns_only_if_a_search_needs_values_that_are_not_indexed(harness:
     liz = f"Patient/{(await harness.liz())[0].hex()}"
     report = REPORT | {
         "subject": {"reference": liz},
-        "identifier": [{"value": str(each)} for each in range(300)],
         "code": {"coding": [{"code": str(each)} for each in range(300)]},
         "result": [{"reference": f"https://lab.example/Observation/{it}"} for it in range(2_100)],
     }
     assert (await harness.a.post("/DiagnosticReport", report)).status == 201
     for query, warns in {
         "DiagnosticReport?code=299": True,
-        "DiagnosticReport?identifier:of-type=urn:x|MR|299": True,
         "DiagnosticReport?code=299&_summary=count": True,
         "DiagnosticReport?_include=DiagnosticReport:result": True,
         "Observation?_revinclude=DiagnosticReport:result": True,
@@ -76,9 +74,17 @@ async def test_everything_ends_a_page_at_the_byte_limit(
 async def test_rejects_a_condition_that_needs_unindexed_values(harness: Harness) -> None:
     liz = f"Patient/{(await harness.liz())[0].hex()}"
     report = REPORT | {"subject": {"reference": liz}}
-    numbered = report | {"identifier": [{"value": str(each)} for each in range(300)]}
-    assert (await harness.a.post("/DiagnosticReport", numbered)).status == 201
-    path = f"/DiagnosticReport?patient={liz}&identifier=299"
+    codes = {"coding": [{"system": "urn:x", "code": str(each)} for each in range(600)]}
+    numbers = [{"value": str(each)} for each in range(257)]
+    for identifiers, status in (
+        (numbers, 422),
+        ([{"type": codes, "value": "1"}], 422),
+        (numbers[1:], 201),
+    ):
+        numbered = report | {"identifier": identifiers, "code": codes}
+        assert (await harness.a.post("/DiagnosticReport", numbered)).status == status
+    assert (await harness.a.put("/DiagnosticReport?identifier=new", report)).status == 201
+    path = f"/DiagnosticReport?patient={liz}&code=299"
     reply = await harness.a.put(path, report)
     assert (reply.status, b"search.partly_indexed" in reply.body) == (412, True)
     assert (await harness.a.put(f"{path}&status=partial", report)).status == 201
@@ -116,3 +122,13 @@ async def test_rejects_a_patient_with_more_details_than_are_matched(harness: Har
         assert (reply.status, b"patient.too_many_details" in reply.body) == (422, True)
         reply = await harness.a.post("/Patient", {"resourceType": "Patient", element: values[1:]})
         assert reply.status == 201
+
+
+async def test_history_of_a_type_warns_if_it_lacks_old_versions(harness: Harness) -> None:
+    for version in range(1, 103):
+        ward = {"resourceType": "Organization", "id": "ward", "name": str(version)}
+        assert (await harness.a.put("/Organization/ward", ward)).status < 300
+        if version > 100:
+            first = await harness.a.get("/Organization/_history")
+            last = await harness.a.get(str(first.link("next")))
+            assert (b"search.truncated" in last.body) == (version == 102)

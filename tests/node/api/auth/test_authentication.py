@@ -270,6 +270,7 @@ async def test_form_requires_grant_type_and_assertion_type(node: Node) -> None:
         ({"grant_type": "password"}, "unsupported_grant_type"),
         ({"client_assertion_type": "x"}, "invalid_request"),
         ({"scope": "everything"}, "invalid_scope"),
+        ({"scope": "system/*.rs user/*.rs " * 33}, "invalid_scope"),
         ({"scope": ""}, "invalid_scope"),
     ):
         reply = await node.sign_in(assertion, **changed)
