@@ -72,7 +72,7 @@ KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
 """A resource from HL7 v2 gets an identifier by which later messages find it. That identifier's
 system is this prefix followed by the sender's name."""
 PARENT: Final = ":parent"
-"""The suffix of the identifier system with which an addendum or replacement names its original."""
+"""The suffix of the identifier system that names a document's original or a reading's report."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 RETURNED: Final = f"{EXTENSION}returned"
 """The extension of a Patient that gives the date on which they came back after an erasure."""

@@ -153,6 +153,17 @@ def descendants(store: ResourceStore, document: Converted, known: Known | None) 
     return found
 
 
+def readings(store: ResourceStore, report: Resource, known: Known | None) -> set[bytes]:
+    """Returns the IDs of the readings that a long `report` names only by an identifier."""
+    found, owners = set[bytes](), pseudonyms(store, known)
+    for _, each in objects_at(report, ("result.identifier",)):
+        if (system := str(each.get("system"))).endswith(PARENT):
+            found.update(
+                own_records(store, ("Observation", system, str(each.get("value"))), owners)
+            )
+    return found
+
+
 def pseudonyms(store: ResourceStore, known: Known | None) -> tuple[bytes, ...]:
     """Returns the pseudonyms under which this hospital files the data of the patient `known`."""
     if known is None:

@@ -90,7 +90,8 @@ class Matcher:
         """Raises `Rejected` if the sender has filed something under the number of `new` for another
         patient, and has not withdrawn it."""
         series = new.fact.series
-        if new.per_patient or (series and self._with(new.type, series)):
+        has_report = self._with("DiagnosticReport", new.fact.report)
+        if new.per_patient or has_report or self._with(new.type, series):
             return
         name = (new.key_system + SERIES, series) if series else (new.key_system, new.key)
         found = own_records(self._store, (new.type, *name), (b"",))
@@ -129,7 +130,9 @@ class Matcher:
         """Returns the records in the series of `sent`, and those with its number or code that its
         sender has not filed under another key."""
         kind, fact = sent.type, sent.fact
-        series = self._with(kind, fact.series)
+        is_new = kind in _RESULTS and not fact.amends and sent.key != fact.bare_key
+        # A monitor's series is long, and a new reading does not need it.
+        series = set() if is_new and kind == "Observation" else self._with(kind, fact.series)
         found: set[bytes] = set()
         for number in fact.numbers.values():
             found |= self._with(kind, number)
@@ -148,8 +151,7 @@ class Matcher:
             if owner_of(record) in self._ids and _may_adopt(sent, entry)
             if is_own(self._store, record)
         }
-        if kind in _RESULTS and not fact.amends and sent.key != fact.bare_key:
-            # A monitor's series is long, and a new reading needs only these.
+        if is_new:
             series = self._with(kind, sent.key) | self._with(kind, fact.bare_key)
         return series | others
 

@@ -23,6 +23,8 @@ ADDENDUM: Final = "addendum-"
 """The `id` prefix of a DocumentReference's content item that an addendum added to the document."""
 SERIES: Final = ":series"
 """The suffix of the identifier system for `Fact.series`."""
+LISTED_MAX: Final = 50
+"""The number of results beyond which later messages add no readings to a report's list."""
 UNNAMED: Final = "Unnamed"
 PENDING: Final = ("registered", "partial", "preliminary")
 _ENDED: Final = ("stopped", "cancelled", "finished", "superseded", "entered-in-error")
@@ -114,7 +116,10 @@ class Converted:
     fact: Fact = field(default_factory=Fact)
     is_restricted: bool = False
     parent: str = ""
-    """The identifier value of the document that this one appends to or replaces."""
+    """The identifier value of the document that this one appends to or replaces, or of the report
+    that has this reading."""
+    readings: Collection[str] = ()
+    """The temporary URNs of a report's results that have another time than the report."""
     binaries: Mapping[str, Resource] = field(default_factory=dict)
     """The Binaries that the resource attaches, by temporary URN. They have no identifiers."""
 
@@ -192,6 +197,8 @@ def apply(
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
     changes = resolved(converted.changes, {**references, **known})
+    if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
+        changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
     is_late = is_older(converted, before)
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
@@ -211,6 +218,23 @@ def apply(
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: resolved(each, references) for name, each in new.items()}
     return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
+
+
+def _bounded(
+    report: Converted, listed: list[Value], sent: list[Value], references: Mapping[str, str]
+) -> list[Value]:
+    """Returns the results of a long report, with one item that stands for all new readings. Each
+    message of a monitor would otherwise store a longer copy of the list."""
+    if all(each in sent for each in listed):
+        return sent
+    readings = {references.get(each, each) for each in report.readings}
+    new = [each for each in sent if each not in listed]
+    kept = [each for each in new if _object(each)["reference"] not in readings]
+    rest: Resource = {
+        "identifier": {"system": report.key_system + PARENT, "value": report.key},
+        "display": "More readings, which are not listed here",
+    }
+    return _union(listed, kept if kept == new else [*kept, rest])
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:

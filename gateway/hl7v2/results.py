@@ -126,11 +126,14 @@ def _add_report(
     fact = Fact(plain, amends=bool(statuses & _AMENDING), series=series)
     key, fact = builder.in_series("DiagnosticReport", fact, _collected(shared))
     files = _Files(builder, key)
-    results = [
-        _add_observation(builder, each, fact, shared | of_results, options)
-        for each in _results(group)
-        if not files.add(each.header)
-    ]
+    results, readings = [], set()
+    for each in _results(group):
+        if not files.add(each.header):
+            is_reading = each.header.value(14) not in ("", obr.value(7))
+            own = options | {"parent": key_of("DiagnosticReport", key) if is_reading else ""}
+            results.append(_add_observation(builder, each, fact, shared | of_results, own))
+            if is_reading:
+                readings.add(results[-1]["reference"])
     comments = [each for part in group.split("OBX") if files.covers(part) for each in part.segments]
     elements = {
         **shared,
@@ -145,7 +148,7 @@ def _add_report(
     }
     is_final = {each.value(11) for each in group.all("OBX")} == {"F"}
     defaults = _DEFAULTS | {"status": "final" if is_final else "unknown"}
-    options |= {"defaults": defaults, "binaries": files.binaries}
+    options |= {"defaults": defaults, "binaries": files.binaries, "readings": readings}
     builder.add(group, "DiagnosticReport", key, elements, fact=fact, **options)
 
 

@@ -4,7 +4,7 @@ The resources may come from any member's software, so no element is assumed to b
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
 from typing import Final
@@ -35,6 +35,8 @@ _ABSENT: Final[Resource] = {
         }
     ]
 }
+_ALTERNATE: Final = "http://hl7.org/fhir/StructureDefinition/alternate-reference"
+_USE_STATUSES: Final = {"active": "active", "inactive": "completed"}
 _UNPRINTABLE: Final = re.compile("[\0-\x1f\x7f-\x9f\u2329\u232a\ufffe\uffff]")
 
 
@@ -87,6 +89,10 @@ _COLUMNS: Final = {
         "criticality",
         "reaction",
         "interpretation",
+        "dataAbsentReason",
+        "referenceRange",
+        "bodySite",
+        "note",
     ),
     "Status": ("status", "intent", "clinicalStatus", "verificationStatus"),
     "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing"),
@@ -117,8 +123,9 @@ class Summary:
             "identifier": [{"system": MEMBER, "value": author.id}],
             "name": author.name or author.id,
         }
-        content = {"patient": _identified(self.patient), "author": organization, **self.resources}
-        content |= self._device_uses(now_ms)
+        content = {"patient": _identified(self.patient), "author": organization}
+        content |= {name: _as_of(each, now_ms) for name, each in self.resources.items()}
+        content |= self._device_uses()
         urls = {name: uuid5(unique, name).urn for name in ("composition", *content)}
         composition: Resource = {
             "resourceType": "Composition",
@@ -149,9 +156,9 @@ class Summary:
             ],
         }
 
-    def _device_uses(self, now_ms: int) -> dict[str, Resource]:
-        """Returns a DeviceUseStatement, named `use/RECORD`, for each listed Device that has none.
-        IPS does not allow a Device itself as a section's entry."""
+    @property
+    def _bare_devices(self) -> list[str]:
+        """The record IDs of the listed Devices that no listed DeviceUseStatement names."""
         listed = {it: self.resources[it] for ids, _ in self.sections.values() for it in ids}
         stated = {
             target[:2]
@@ -160,30 +167,31 @@ class Summary:
             for _, device in objects_at(each, ("device",))
             if (target := relative(str(device.get("reference"))))
         }
-        uses: dict[str, Resource] = {}
-        for record, each in listed.items():
-            if each.get("resourceType") == "Device" and ("Device", record) not in stated:
-                # A statement must have a status and has no code for "unknown", hence the note.
-                status = min(statuses(each), default="unknown")
-                uses[f"use/{record}"] = {
-                    "resourceType": "DeviceUseStatement",
-                    "status": "active" if is_current(each, now_ms) else "completed",
-                    "note": [{"text": f"Derived from a Device whose status is {status}."}],
-                    "subject": {"reference": f"Patient/{self.pseudonyms[0].hex()}"},
-                    "_timingDateTime": _ABSENT,
-                    "device": {"reference": f"Device/{record}"},
-                }
-        return uses
+        devices = (it for it, each in listed.items() if each.get("resourceType") == "Device")
+        return [each for each in devices if ("Device", each) not in stated]
+
+    def _device_uses(self) -> dict[str, Resource]:
+        """Returns a DeviceUseStatement, named `use/RECORD`, for each listed Device that has none.
+        IPS does not allow a Device itself as a section's entry. A Device of unknown status gets no
+        statement, because a statement's status is required and has no code for that."""
+        return {
+            f"use/{record}": {
+                "resourceType": "DeviceUseStatement",
+                "status": status,
+                "note": [{"text": "Derived from the status of the Device."}],
+                "subject": {"reference": f"Patient/{self.pseudonyms[0].hex()}"},
+                "_timingDateTime": _ABSENT,
+                "device": {"reference": f"Device/{record}"},
+            }
+            for record in self._bare_devices
+            if (status := _USE_STATUSES.get(str(self.resources[record].get("status"))))
+        }
 
     def _section(self, section: Section, urls: Mapping[str, str], now_ms: int) -> Resource:
         ids, notes = self.sections[section]
         found: Resource = {"title": section.title, "code": concept(_LOINC, section.code)}
         if ids:
-            names = (
-                f"use/{it}" if self.resources[it].get("resourceType") == "Device" else it
-                for it in ids
-            )
-            found["entry"] = [{"reference": urls[each]} for each in names if each in urls]
+            found["entry"] = list(self._entries(ids, urls))
             heads = "".join(f"<th>{each}</th>" for each in (*_COLUMNS, "Author"))
             rows = "".join(f"<tr>{self._row(self.resources[each], now_ms)}</tr>" for each in ids)
             body = f"<table><tr>{heads}</tr>{rows}</table>"
@@ -198,9 +206,21 @@ class Summary:
         div = f'<div xmlns="http://www.w3.org/1999/xhtml">{body}</div>'
         return found | {"text": {"status": "generated", "div": div}}
 
+    def _entries(self, ids: Sequence[str], urls: Mapping[str, str]) -> Iterator[Value]:
+        bare = self._bare_devices
+        for each in ids:
+            link: Resource = {"reference": urls.get(f"use/{each}", urls[each])}
+            if self.resources[each].get("resourceType") != "Device" or f"use/{each}" in urls:
+                yield link
+            elif each in bare:
+                extension: Resource = {"url": _ALTERNATE, "valueReference": link}
+                yield {"display": "A device whose status is unknown", "extension": [extension]}
+
     def _row(self, resource: Resource, now_ms: int) -> str:
         shown: Resource = resource | {"dosageInstruction": None}
         shown["dosage"] = "; ".join(dosage_lines(dosages(resource))) or None
+        ranges = texts("", resource.get("referenceRange"))
+        shown["referenceRange"] = f"reference range {' '.join(ranges)}" if ranges else None
         for name in ("focus", "specimen"):
             shown[name] = [each.get("display") for _, each in objects_at(resource, (name,))]
         if NOT_CURRENT.isdisjoint(statuses(resource)) and not is_current(resource, now_ms):
@@ -224,7 +244,10 @@ class Summary:
                 _, record, _ = relative(text) or ("", "", None)
                 target = inner.get(text) or self.resources.get(record, {})
                 unnamed = value.get("display", _SEE_ENTRY if target else _UNAVAILABLE)
-                value = target.get("code") or target.get("type") or unnamed
+                parts = objects_at(target, ("ingredient.itemCodeableConcept",))
+                named = ", ".join(text for _, each in parts for text in texts("", each))
+                mixture = named and f"contains {named} {_SEE_ENTRY}"
+                value = target.get("code") or target.get("type") or mixture or unnamed
             found += texts(name, value)
         return ", ".join(found)
 
@@ -252,6 +275,16 @@ class Summary:
             {"system": RECORD, "value": name} if to_record(name) else {"value": text}
         )
         return {"identifier": identifier} | found
+
+
+def _as_of(resource: Resource, now_ms: int) -> Resource:
+    """Returns `resource`, or a `completed` copy if it is `active` although its period is over."""
+    if resource.get("status") != "active" or is_current(resource, now_ms):
+        return resource
+    notes: list[Value] = [each for _, each in objects_at(resource, ("note",))]
+    notes.append({"text": "The period of this entry is over. Its author last gave it as active."})
+    kept = {name: each for name, each in resource.items() if name != "text"}
+    return kept | {"status": "completed", "note": notes}
 
 
 def _identified(patient: Resource) -> Resource:

@@ -9,6 +9,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import Final
 
 from client.bundle import objects_at
+from gateway.fhir.allergy_lists import denied_category
 from gateway.fhir.current import NOT_CURRENT, WITHDRAWN, is_current, statuses
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
@@ -43,7 +44,7 @@ def candidates(context: Context, matches: Sequence[bytes]) -> list[tuple[bytes, 
                 current[record] = record  # It has just changed, and reading it will say how.
                 continue
             found = {code for name in _STATUSES for _, code in entry.tokens.get(name, ())}
-            if WITHDRAWN.isdisjoint(found):
+            if not _is_omitted(entry.type, found):
                 (current if NOT_CURRENT.isdisjoint(found) else past)[record] = _code(entry)
     return [(it, codes[it]) for codes in (current, past) for it in _latest_of_each_first(codes)]
 
@@ -57,13 +58,21 @@ def ranked(
     past: dict[bytes, Hashable] = {}
     for record, code in codes.items():
         resource = resources.get(record)
-        if resource is None or WITHDRAWN & statuses(resource):
+        if resource is None or _is_omitted(str(resource.get("resourceType")), statuses(resource)):
             continue
         # Each draw has its own Specimen, so a reference would make every result unique.
         details = [it | {"reference": None} for _, it in objects_at(resource, _UNINDEXED)]
         key = code, *(text for each in details for text in texts("", each))
-        (current if is_current(resource, now_ms) else past)[record] = key
+        if is_current(resource, now_ms):
+            current[record] = key
+        elif not denied_category(resource):  # An outdated "no known allergies" only misleads.
+            past[record] = key
     return _latest_of_each_first(current), _latest_of_each_first(past)
+
+
+def _is_omitted(kind: str, found: set[str]) -> bool:
+    # Without its stopped statement, a Device would appear to be in use.
+    return bool(WITHDRAWN & found) and (kind, found) != ("DeviceUseStatement", {"stopped"})
 
 
 def _code(entry: Entry) -> Hashable:

@@ -196,18 +196,46 @@ async def test_the_summary_shows_the_dose_and_the_end_of_an_order(ward: Ward) ->
     assert "until 2019-03-01</td><td>ended" in narrative
 
 
-async def test_a_refuted_allergy_that_is_reported_again_is_shown(ward: Ward) -> None:
-    await with_keys(ward)
-    await ward.accept(adt("A01", 1, pid(), "V1", "AL1|1|DA|^Penicillin"))
-    hospital, (stored,) = ward.harness.a, await ward.stored("AllergyIntolerance")
-    path = f"/AllergyIntolerance/{stored['id']}"
-    system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-verification"
-    refuted = {"verificationStatus": {"coding": [{"system": system, "code": "refuted"}]}}
-    assert (await hospital.put(path, (await hospital.get(path)).document | refuted)).status == 200
-    await ward.accept(adt("A08", 2, pid(), "V1", "AL1|1|DA|^Penicillin|SV|Anaphylaxis"))
+@pytest.mark.parametrize(
+    ("kind", "element", "system", "code"),
+    [
+        ("AllergyIntolerance", "verificationStatus", "allergyintolerance-verification", "refuted"),
+        ("AllergyIntolerance", "clinicalStatus", "allergyintolerance-clinical", "resolved"),
+        ("Condition", "verificationStatus", "condition-ver-status", "refuted"),
+    ],
+)
+async def test_only_new_information_brings_back_what_staff_have_ended(
+    ward: Ward, kind: str, element: str, system: str, code: str
+) -> None:
+    def update(minute: int, *segments: str) -> bytes:
+        """Returns a message whose event follows the staff's edit."""
+        return adt("A08", minute, pid(), "V1", *segments).replace(b"|2023", b"|2093")
+
+    patient, listed = await with_keys(ward), ("AL1|1|DA|^Penicillin|MI|Rash", "DG1|1||J45^^I10")
+    await ward.accept(adt("A01", 1, pid(), "V1", *listed))
+    hospital, (stored,) = ward.harness.a, await ward.stored(kind)
+    path = f"/{kind}/{stored['id']}"
+    status = {"system": f"http://terminology.hl7.org/CodeSystem/{system}", "code": code}
+    edited = (await hospital.get(path)).document | {element: {"coding": [status]}}
+    edited.pop("reaction", None)
+    assert (await hospital.put(path, edited)).status == 200
+    ended = await ward.stored(kind)
+    await ward.accept(update(2, *listed), update(3, "AL1|1||^Penicillin"))
+    assert await ward.stored(kind) == ended
+    await ward.accept(update(4, "AL1|1|DA|^Penicillin|SV|Anaphylaxis", f"{listed[1]}|||F"))
     await ward.harness.settled()
-    summary = await hospital.get(f"/{stored['patient']['reference']}/$summary")
-    assert "Anaphylaxis" in str(summary.document)
+    summary = (await hospital.get(f"/Patient/{patient.hex()}/$summary")).body.decode()
+    assert [each in summary for each in ("Anaphylaxis", "J45", code)] == [True, True, False]
+
+
+async def test_the_summary_omits_no_known_allergies_once_it_has_ended(ward: Ward) -> None:
+    path = f"/Patient/{(await with_keys(ward)).hex()}/$summary"
+    names = ("No known allergies", "Penicillin")
+    for minute, name in enumerate(names):
+        await ward.accept(adt("A08", minute, pid(), "V1", f"AL1|1||^{name}"))
+        await ward.harness.settled()
+        summary = (await ward.harness.a.get(path)).body.decode()
+        assert [each for each in names if each in summary] == [name]
 
 
 async def test_a_list_ends_no_known_allergies_but_never_an_allergy(ward: Ward) -> None:

@@ -66,7 +66,6 @@ async def test_summary_covers_both_hospitals_but_nothing_hidden_or_withdrawn(
         order | {"status": "stopped", "medicationCodeableConcept": {"text": "Withdrawn"}},
         about(liz, "Condition", code={"text": "Withdrawn"}, verificationStatus=refuted),
         about(liz, "Observation", code={"text": "Withdrawn"}, status="entered-in-error"),
-        about(liz, "DeviceUseStatement", device={"display": "Withdrawn"}, status="stopped"),
         about(liz, "DeviceUseStatement", device={"display": "Pacemaker"}, status="active"),
         about(liz, "Condition", code={"text": "<script>Asthma\x85"}),
     )
@@ -283,7 +282,9 @@ async def test_monitor_does_not_displace_laboratory_results(harness: Harness) ->
 async def test_course_whose_period_is_over_has_ended(harness: Harness) -> None:
     liz, _ = await harness.liz()
     orders = prescribed(liz, "Enoxaparin", dosageInstruction=[OVER]), prescribed(liz, "Warfarin")
-    *_, first, last = texts(await summary_with(harness, liz, *orders))["Medications"].split("<tr>")
+    reply = await summary_with(harness, liz, *orders)
+    assert [it["status"] for it in reply.resources if "intent" in it] == ["active", "completed"]
+    *_, first, last = texts(reply)["Medications"].split("<tr>")
     assert "Warfarin" in first
     assert "until 2019-03-10</td><td>ended, order" in last
 
@@ -316,11 +317,26 @@ async def test_each_device_is_listed_through_one_use_statement(harness: Harness)
     liz, _ = await harness.liz()
     device = {"resourceType": "Device", "patient": {"reference": f"Patient/{liz.hex()}"}}
     first = {"reference": transaction(device)["entry"][0]["fullUrl"]}
-    use = about(liz, "DeviceUseStatement", status="on-hold", device=first)
+    use = about(liz, "DeviceUseStatement", status="stopped", device=first)
     others = [device | {"status": it} for it in ("active", "inactive", "unknown")]
     reply = await summary_with(harness, liz, device, use, *others)
     by_url = {it["fullUrl"]: it["resource"] for it in reply.document["entry"]}
-    listed = [by_url[it["reference"]] for it in sections(reply)["Medical devices"]["entry"]]
+    entries = sections(reply)["Medical devices"]["entry"]
+    listed = [by_url[it["reference"]] for it in entries if "reference" in it]
     assert {it["resourceType"] for it in listed} == {"DeviceUseStatement"}
-    assert sorted(it["status"] for it in listed) == ["active", "active", "completed", "on-hold"]
-    assert str(listed).count("whose status is unknown") == 1
+    assert sorted(it["status"] for it in listed) == ["active", "completed", "stopped"]
+    ((unknown,),) = (it["extension"] for it in entries if "reference" not in it)
+    assert by_url[unknown["valueReference"]["reference"]]["status"] == "unknown"
+
+
+async def test_narrative_has_what_qualifies_an_entry(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    words = "Left", "Clotted", "3 to 5", "Unit: ng/mL", "Morphine"
+    site, reason, normal, note, drug = ({"text": each} for each in words)
+    result = about(liz, "Observation", status="final", code={"text": "K"}, bodySite=site)
+    result |= {"dataAbsentReason": reason, "referenceRange": [normal], "note": [note]}
+    mix = {"resourceType": "Medication", "id": "m", "ingredient": [{"itemCodeableConcept": drug}]}
+    order = about(liz, "MedicationRequest", status="active", intent="order", contained=[mix])
+    order["medicationReference"] = {"reference": "#m"}
+    narrative = str(texts(await summary_with(harness, liz, result, order)))
+    assert [each for each in words if each not in narrative] == []

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from client.bundle import objects_at
+from gateway.fhir.current import NOT_CURRENT, statuses
 from gateway.fhir.names import Resource
-from gateway.hl7v2.datatypes import coded
 
 _ANY: Final = "any"
 _DENIALS: Final = {
@@ -20,6 +20,8 @@ _DENIALS: Final = {
 
 def denied_category(allergy: Resource) -> str | None:
     """Returns the category of allergies that the entry denies, or None for a real allergy."""
+    if "note" in allergy:  # It may name an exception.
+        return None
     # The text decides, because it can qualify the code, as in "NKDA except penicillin".
     names = [it.get("text") for _, it in objects_at(allergy, ("code",))]
     names += [
@@ -31,9 +33,7 @@ def denied_category(allergy: Resource) -> str | None:
 
 
 def is_active(allergy: Resource) -> bool:
-    statuses = objects_at(allergy, ("clinicalStatus.coding", "verificationStatus.coding"))
-    found = {str(each.get("code")) for _, each in statuses}
-    return "active" in found and "refuted" not in found
+    return NOT_CURRENT.isdisjoint(statuses(allergy))
 
 
 def contradicted_categories(allergies: Iterable[Resource]) -> set[str]:
@@ -44,7 +44,3 @@ def contradicted_categories(allergies: Iterable[Resource]) -> set[str]:
             categories = each.get("category")
             found |= {_ANY, *(map(str, categories) if isinstance(categories, list) else _DENIALS)}
     return found
-
-
-def ended(allergy: Resource) -> Resource:
-    return {**allergy, "clinicalStatus": coded("allergyintolerance-clinical", "inactive")}
