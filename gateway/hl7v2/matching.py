@@ -4,7 +4,6 @@ A `Matcher` chooses from the index, and `is_same_fact` checks its choice against
 content. When in doubt, they keep both facts or reject the message.
 """
 
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import tzinfo
@@ -14,10 +13,9 @@ from typing import Final
 from chain.types import DAY_MS
 from client.bundle import objects_at
 from gateway.fhir.identity import to_record
-from gateway.fhir.names import EVENT_TIME, KEY_SYSTEM, Resource
+from gateway.fhir.names import KEY_SYSTEM, Resource
 from gateway.fhir.search.entry import Entry, Token
 from gateway.fhir.search.extract import Extractor
-from gateway.fhir.search.ranges import parse_date
 from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import PENDING, SERIES, UNNAMED, Converted, is_older, keys_of, value_of
@@ -28,8 +26,18 @@ from node.backend import Busy
 UNCLEAR: Final = Problem(
     "hl7v2.unclear_target",
     "the message does not identify exactly one stored entry; send a result with its collection "
-    "time (OBR-7, OBX-14) and all results that share it, and an order with its drug (RXE-2), or "
-    "have staff change the entry",
+    "time (OBR-7, OBX-14) and all results that share it, and an order with the stored code of its "
+    "drug (RXE-2), or have staff change the entry",
+)
+OTHER_DRUG: Final = Problem(
+    UNCLEAR.code,
+    "the stored order with this number has another drug, which may have replaced this one; if the "
+    "patient takes both, send this one with its own order number",
+)
+KEPT_BOTH: Final = Problem(
+    "hl7v2.kept_both",
+    "an entry with the same number but another collection time or drug was left as it is; if this "
+    "message replaces that entry, withdraw or discontinue it",
 )
 _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
@@ -46,6 +54,8 @@ class Matcher:
         self._store, self._ids = store, pseudonyms(store, known)
         self._extractor = Extractor(store.time_zone)
         self._found: dict[str, bytes] = {}
+        self.with_neighbors: set[str] = set()
+        """The URNs of the orders and amendments that resemble a stored record without its key."""
         self._with = cache(self._with_token)
         self._entry = cache(lambda record: store.record_index.entries([record]).get(record))
 
@@ -68,9 +78,36 @@ class Matcher:
                 if not is_own(self._store, fits[0]):
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
                 self._found[each.placeholder] = fits[0]
+        self._find_in_reports(resources)
         if len(set(self._found.values())) < len(self._found):
             raise Rejected(UNCLEAR)
         return self._found
+
+    def _find_in_reports(self, resources: Sequence[Converted]) -> None:
+        """Matches the corrections that have only their report's time, and so could be about any
+        result with their code in that report."""
+        vague = {it.placeholder: it for it in resources if it.fact.amends and it.fact.is_untimed}
+        for report in resources if vague else ():
+            record = self._found.get(report.placeholder)
+            if not (entry := record and self._entry(record)):
+                continue
+            # A long report does not list all of its readings, but they have its key.
+            results = _targets(entry, "result") | self._with("Observation", report.key)
+            omitted = self._entries(results - set(self._found.values()))
+            for name in _references(report, "result") & vague.keys():
+                for fit in self._of_same_test(vague[name], omitted):
+                    if name in self._found or not is_own(self._store, fit):
+                        raise Rejected(UNCLEAR)
+                    self._found[name] = fit
+
+    def _of_same_test(self, sent: Converted, stored: _Entries) -> _Entries:
+        new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
+        return {
+            record: each
+            for record, each in stored.items()
+            if owner_of(record) in self._ids
+            if record in series or (_may_adopt(sent, each) and _has_same_code(new, each))
+        }
 
     def with_key(self, converted: Converted, key: str) -> bytes | None:
         """Returns the patient's record that has `key` and the type and sender of `converted`."""
@@ -118,11 +155,14 @@ class Matcher:
         if sent.type in _RESULTS:
             return self._fitting_results(sent, new, stored)
         if sent.type == "MedicationRequest":
+            self.with_neighbors.add(sent.placeholder)
             return _fitting_orders(sent, new, stored)
         if sent.type == "Immunization":
             stored = {it: each for it, each in stored.items() if _overlaps(new, each)}
         if sent.type == "Condition":
             visit = self._linked(sent, "encounter")
+            if "encounter" in sent.changes and not visit:
+                return []
             stored = {it: e for it, e in stored.items() if _targets(e, "encounter") == visit}
         return [it for it, each in stored.items() if not _has_other_code(new, each)]
 
@@ -157,9 +197,9 @@ class Matcher:
 
     def _fitting_results(self, sent: Converted, new: Entry, stored: _Entries) -> list[bytes]:
         results, time = self._linked(sent, "result"), _time(new)
-        series = self._with(sent.type, sent.fact.series)
         listing = [it for it, each in stored.items() if results & _targets(each, "result")]
-        stored = {it: e for it, e in stored.items() if it in series or _has_same_code(new, e)}
+        listing = [it for it in listing if not _is_other_draw(new, stored[it])]
+        stored = self._of_same_test(sent, stored)
         same = [it for it, each in stored.items() if _time(each)[:1] == time[:1]]
         if time and same:
             return same
@@ -167,17 +207,14 @@ class Matcher:
             if len(listing) == 1:
                 return listing
         elif sent.fact.amends:
-            # A cancellation with another time is about another draw.
-            is_exact = time and _status(new) == "cancelled"
-            rest = [it for it, each in stored.items() if not (is_exact and _time(each))]
-            return [it for it, each in stored.items() if _overlaps(new, each)] or rest
+            self.with_neighbors |= {sent.placeholder} if stored else set()
+            return [it for it, each in stored.items() if not _is_other_draw(new, each)]
         if not time and _status(new) == "registered" and len(stored) == 1:
             return list(stored)
         return same or [it for it, e in stored.items() if not _time(e) and _status(e) in PENDING]
 
     def _linked(self, sent: Converted, element: str) -> set[bytes]:
-        names = (str(each.get("reference")) for _, each in objects_at(sent.changes, (element,)))
-        return {self._found[each] for each in names if each in self._found}
+        return {self._found[each] for each in _references(sent, element) if each in self._found}
 
     def _with_token(self, kind: str, value: str, parameter: str = "identifier") -> set[bytes]:
         index = self._store.record_index
@@ -185,6 +222,10 @@ class Matcher:
 
     def _entries(self, records: Iterable[bytes]) -> _Entries:
         return {each: entry for each in sorted(records) if (entry := self._entry(each))}
+
+
+def _references(sent: Converted, element: str) -> set[str]:
+    return {str(each.get("reference")) for _, each in objects_at(sent.changes, (element,))}
 
 
 def _may_adopt(sent: Converted, entry: Entry) -> bool:
@@ -202,57 +243,63 @@ def _fitting_orders(sent: Converted, new: Entry, stored: _Entries) -> list[bytes
     if same := [it for it, each in stored.items() if _has_same_code(new, each)]:
         return same
     if not sent.fact.amends:
-        return [it for it, each in stored.items() if _is_bare(each)]
-    fits = [it for it, e in stored.items() if sent.fact.changes_drug or _may_be_same_drug(new, e)]
+        return [it for it, each in stored.items() if _is_bare(each) or _is_unplaced(sent, each)]
+    fits = [it for it, e in stored.items() if sent.fact.changes_drug or not _is_other_drug(new, e)]
     if not fits:
         raise Rejected(UNCLEAR)
     return fits
 
 
-def _may_be_same_drug(first: Entry, second: Entry) -> bool:
-    """Returns False if two orders' codes or names conflict. Catalogs add salts, strengths and forms
-    to a drug's name, so it is enough that one name contains the first word of the other."""
-    ours, theirs = _drug_names(first), _drug_names(second)
-    agreements = [one[0] in other or other[0] in one for one in ours for other in theirs]
-    return not _has_other_code(first, second) and (not agreements or any(agreements))
+def _is_unplaced(sent: Converted, order: Entry) -> bool:
+    return any(key == sent.fact.unplaced_key for _, key in order.tokens.get("identifier", ()))
 
 
-def _drug_names(order: Entry) -> list[list[str]]:
-    """Returns the words of each name of the drug, without numbers and short abbreviations."""
-    names = set(order.texts.get("code", ())) - {UNNAMED.casefold()}
-    return [words for each in names if (words := re.findall(r"[^\W\d]{4,}", each))]
+def _is_other_drug(first: Entry, second: Entry) -> bool:
+    are_named = all(_codes(each) or _names(each) for each in (first, second))
+    return are_named and not _has_same_code(first, second)
+
+
+def _is_other_draw(first: Entry, second: Entry) -> bool:
+    return bool(_time(first) and _time(second)) and not _overlaps(first, second)
 
 
 def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
     """Returns False if the content `stored` shows that `sent` is about something else. Raises
-    `Rejected` if `sent` could be either a repeated test or a correction."""
+    `Rejected` if it could be about either that or something else."""
     fact, changes = sent.fact, sent.changes
     is_earlier = is_older(replace(sent, changes={}), stored)  # Statuses rank only within one fact.
-    is_bare = sent.key == fact.bare_key
-    may_repeat = is_bare and fact.numbers.keys() == {"PLAC"}
-    are_final = changes.get("status") == stored.get("status") == "final"
-    if may_repeat and are_final and value_of(changes) not in ({}, value_of(stored)):
-        raise Rejected(UNCLEAR)
-    if is_bare and changes.get("status") == "registered" and "effectiveDateTime" in stored:
+    is_bare, has_key = sent.key == fact.bare_key, sent.key in keys_of(stored)
+    if not has_key and _has_other_number(sent, stored):
+        return False
+    if sent.type == "MedicationRequest":
+        new, old = map(Extractor(zone).entry, (sent.resource, stored))
+        if _is_other_drug(new, old) and not fact.changes_drug:
+            # An order keeps the keys of its former drugs, which only a late message may name.
+            # Without the key, a late message may or may not name a former drug.
+            if has_key != is_earlier:
+                raise Rejected(OTHER_DRUG)
+            return has_key
+        is_open = is_earlier or stored.get("status") == "active"
+        return has_key or fact.amends or is_open or not _is_bare(old)
+    is_timed = any(name.startswith("effective") for name in stored)
+    if fact.numbers.keys() == {"PLAC"} and stored.get("status") not in PENDING:
+        # Only the collection time tells the draws of a standing order apart.
+        are_final = changes.get("status") == stored.get("status") == "final"
+        may_repeat = is_bare and are_final and value_of(changes) not in ({}, value_of(stored))
+        if may_repeat or (fact.amends and is_bare == is_timed and "result" not in changes):
+            raise Rejected(UNCLEAR)
+    if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
-    if sent.key in keys_of(stored):
-        return True
+    return True
+
+
+def _has_other_number(sent: Converted, stored: Resource) -> bool:
     numbers = {
         (str(kind.get("code")), str(each.get("value")))
         for _, each in objects_at(stored, ("identifier",))
         for _, kind in objects_at(each, ("type.coding",))
     }
-    if any(kind in dict(numbers) for kind, _ in fact.numbers.items() - numbers):
-        return False
-    if sent.type == "MedicationRequest" and not fact.amends and fact.bare_key in keys_of(stored):
-        return is_earlier or stored.get("status") == "active"
-    new, old = (parse_date(str(each.get("effectiveDateTime")), zone) for each in (changes, stored))
-    if not new or not old or (new.low < old.high and old.low < new.high):
-        return True
-    # A correction follows its result, and a result is not reported before it is collected.
-    times = {it.get("url"): it.get("valueInstant") for _, it in objects_at(stored, ("extension",))}
-    reported = parse_date(str(times.get(EVENT_TIME)), zone)
-    return not is_earlier and not (reported and old.low < reported.low < new.low)
+    return any(kind in dict(numbers) for kind, _ in sent.fact.numbers.items() - numbers)
 
 
 def _status(entry: Entry) -> str:
@@ -295,8 +342,11 @@ def _has_same_code(first: Entry, second: Entry) -> bool:
     ours, theirs = _codes(first), _codes(second)
     if ours & theirs or any(("", code) in ours for _, code in theirs):
         return True
-    names = set(first.texts.get("code", ())) - {UNNAMED.casefold()}
-    return not _has_other_code(first, second) and not names.isdisjoint(second.texts.get("code", ()))
+    return not _has_other_code(first, second) and bool(_names(first) & _names(second))
+
+
+def _names(entry: Entry) -> set[str]:
+    return set(entry.texts.get("code", ())) - {UNNAMED.casefold()}
 
 
 def _has_other_code(first: Entry, second: Entry) -> bool:

@@ -153,6 +153,7 @@ def _add_prescription(builder: Builder, order: Message) -> None:
         amends=control != "NW",
         changes_drug=control in ("XO", "XX", "XR"),
         series=key_of(number, orc.value(2, 2)),
+        unplaced_key=key_of("unplaced", number, orc.value(2, 2)),
     )
     key, fact = builder.in_series("MedicationRequest", fact, identity(rxe.field(2)))
     added = builder.add(order, "MedicationRequest", key, elements, fact=fact, defaults=defaults)

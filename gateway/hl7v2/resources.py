@@ -78,6 +78,10 @@ class Fact:
     amends: bool = False
     """Whether the segment changes an earlier statement, as a correction or cancellation does."""
     changes_drug: bool = False
+    is_untimed: bool = False
+    """Whether a result has no time of its own (OBX-14)."""
+    unplaced_key: str = ""
+    """The key that marks an order whose first drug is unknown until its new order (NW) arrives."""
     series: str = ""
     """A hash that is shared by the resources whose keys differ only in collection time or drug."""
     report: str = ""
@@ -190,7 +194,7 @@ def apply(
     """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
     Returns the updated resource and any new Binaries, keyed by their temporary URNs. The result is
-    empty if nothing changes. An outdated message can only add results and content. `references`
+    empty if nothing changes. An outdated message can only add what is missing. `references`
     maps the temporary URNs of stored resources to references such as `Observation/ID`.
     """
     before = stored or {}
@@ -200,6 +204,9 @@ def apply(
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
     is_late = is_older(converted, before)
+    if is_late and converted.type == "MedicationRequest":
+        after = _with_late_order(before, _merged(converted, before, changes), converted.fact)
+        return {converted.placeholder: after} if after != before else {}
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
         # A late report can add a result that no other message had, which the report must list.
@@ -235,6 +242,14 @@ def _bounded(
         "display": "More readings, which are not listed here",
     }
     return _union(listed, kept if kept == new else [*kept, rest])
+
+
+def _with_late_order(stored: Resource, late: Resource, fact: Fact) -> Resource:
+    """Returns the order `stored` with what it learns from `late`, which it has overtaken."""
+    drug, keys = "medicationCodeableConcept", {"identifier": late["identifier"]}
+    if stored.get(drug) == {"text": UNNAMED}:
+        return late | stored | keys | {drug: late[drug]}
+    return stored | keys if fact.unplaced_key in keys_of(stored) else stored
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
@@ -324,13 +339,7 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
         changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}
     for path, value in changes.items():
         _change(merged, path, value)
-    # A FHIR client's report stays out of the series, since its other results are found through it.
-    series = "" if stored and converted.type == "DiagnosticReport" else converted.fact.series
-    keys = (
-        (converted.key_system + PARENT, converted.parent),
-        (converted.key_system + SERIES, series),
-    )
-    _change(merged, "identifier", [{"system": it, "value": key} for it, key in keys if key])
+    _update_keys(merged, converted, stored)
     for name, value in converted.defaults.items():  # A required element cannot be deleted.
         if merged.get(name) in (None, "unknown"):
             merged[name] = value
@@ -342,6 +351,19 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     if converted.is_restricted:
         merged = labeled(merged)
     return {name: value for name, value in merged.items() if value not in (None, [], {})}
+
+
+def _update_keys(merged: Resource, converted: Converted, stored: Resource) -> None:
+    fact, system = converted.fact, converted.key_system
+    # A FHIR client's report stays out of the series, since its other results are found through it.
+    series = "" if stored and converted.type == "DiagnosticReport" else fact.series
+    keys = {system + PARENT: converted.parent, system + SERIES: series}
+    if fact.unplaced_key and not fact.amends:
+        numbers = _list(merged["identifier"])
+        merged["identifier"] = [it for it in numbers if fact.unplaced_key not in _number(it)]
+    elif not stored or (fact.changes_drug and not keys_of(stored)):
+        keys[system] = fact.unplaced_key
+    _change(merged, "identifier", [{"system": it, "value": key} for it, key in keys.items() if key])
 
 
 def value_of(resource: Resource) -> Resource:

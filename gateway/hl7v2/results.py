@@ -209,7 +209,13 @@ def _add_observation(
         elements["code"]["text"] = f"{elements['code']['text'] or name} ({parent_name})"
     series = key_of(parent.series, identity(obx.field(3)), obx.value(4))
     amends = obx.value(11).upper() in _AMENDING if obx.value(11) else parent.amends
-    fact = Fact(parent.numbers, amends=amends, series=series, report=parent.series)
+    fact = Fact(
+        parent.numbers,
+        amends=amends,
+        is_untimed=not obx.value(14),
+        series=series,
+        report=parent.series,
+    )
     key, fact = builder.in_series("Observation", fact, _collected(elements))
     return builder.add(
         result, "Observation", key, elements, fact=fact, defaults=_DEFAULTS, **options

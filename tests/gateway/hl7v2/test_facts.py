@@ -11,6 +11,7 @@ from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import LAB, Ward, adt, at, message, open_ward, pid, with_keys
 
 UNCLEAR = "AE hl7v2.unclear_target"
+BOTH = "AA hl7v2.kept_both"
 RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 
 
@@ -52,46 +53,84 @@ SINGLE = report(11, obr(8), obx("a"))
 TWINS = report(11, obr(8), obx("a"), obx("b"))
 DRAWS = [report(it + 1, obr(it, numbers="P1|"), obx(f"k{it}")) for it in (1, 3, 5)]
 REUSED = [order(1, "NW", "a"), order(2, "NW", "b")]
-CASES = {
+CHANGED = [REUSED[0], order(2, "XO", "b")]
+CASES: dict[str, tuple[Any, ...]] = {
     "standing order": (DRAWS, "k1 k3 k5"),
     "monitor": ([report(it, obr(1), obx(f"r{it}", it)) for it in (1, 3, 2)], "r1 r2 r3"),
     "one of three": ([CURVE, report(12, obr(8), obx("d", 10, "C"))], "a b d:corrected"),
-    "no time": ([CURVE, report(12, obr(8), obx("d", 7, "C"))], UNCLEAR),
+    "none of three": ([CURVE, report(12, obr(8), obx("d", 7, "C"))], "a b c d:corrected", BOTH),
+    "report's time, three results": ([CURVE, report(12, obr(8), obx("d", 0, "C"))], UNCLEAR),
+    "report's time, one result": (
+        [report(11, obr(8), obx("a", 9)), report(12, obr(8), obx("d", 0, "C"))],
+        "d:corrected",
+    ),
+    "report's time, unlisted reading": (
+        [
+            report(9, obr(8), obx("a"), *(f"OBX|1|ST|T{it}||x" for it in range(50))),
+            report(10, obr(8), obx("b", 9)),
+            report(12, obr(8), obx("d", 0, "C")),
+        ],
+        UNCLEAR,
+    ),
     "any time": ([CURVE, report(12, obr(), obx("d", 0, "C"))], UNCLEAR),
     "one twin": ([TWINS, report(12, obr(8), obx("d", 0, "C"))], UNCLEAR),
     "both twins": ([TWINS, report(12, obr(8), obx("a"), obx("d", 0, "C"))], "a d:corrected"),
-    "new time": ([SINGLE, report(12, obr(9), obx("d", 0, "C")), SINGLE + b"|"], "d:corrected"),
-    "two for one": ([SINGLE, report(12, obr(), obx("d", 6, "C"), obx("e", 7, "C"))], UNCLEAR),
-    "later draw": ([SINGLE, report(14, obr(13), obx("d", 0, "C"))], "a d:corrected"),
-    "earlier draw": ([SINGLE, report(7, obr(6), obx("d", 0, "C"))], "a d:corrected"),
+    "new time": ([SINGLE, report(12, obr(9), obx("d", 0, "C"))], "a d:corrected", BOTH),
+    "overtaking correction": (
+        [SINGLE, report(13, obr(9), obx("d", 0, "C")), report(12, obr(9), obx("b"))],
+        "a d:corrected",
+    ),
+    "overtaking withdrawal": (
+        [SINGLE, report(13, obr(8), obx("b", 9, "W")), report(12, obr(8), obx("b", 9))],
+        "a b:entered-in-error",
+    ),
+    "untimed correction": ([DRAWS[0], report(9, obr(0, "C", "P1|"), obx("d", 0, "C"))], UNCLEAR),
+    "two for one": (
+        [report(11, obr(), obx("a")), report(12, obr(), obx("d", 6, "C"), obx("e", 7, "C"))],
+        UNCLEAR,
+    ),
+    "final at another time": (
+        [report(9, obr(8, "P"), obx("a", 8, "P")), report(11, obr(8), obx("b", 10))],
+        "a:preliminary b",
+    ),
     "pending": ([report(7, obr(0, "I"), obx("", 0, "I")), SINGLE], "a"),
     "pending, late": ([SINGLE, report(7, obr(0, "I"), obx("", 0, "I"))], "a"),
     "next is pending": ([SINGLE, report(12, obr(0, "I"), obx("", 0, "I"))], ":registered a"),
     "canceled draw": ([*DRAWS, report(9, obr(3, "X", "P1|"))], "k1 k3:cancelled k5"),
-    "missed draw": ([SINGLE, report(12, obr(9, "X"))], "a"),
+    "missed draw": ([SINGLE, report(12, obr(9, "X"))], "a", BOTH),
     "any draw": ([*DRAWS, report(9, obr(0, "X", "P1|"))], UNCLEAR),
     "untimed draws": ([report(it, obr(numbers="P1|"), obx(f"k{it}")) for it in (1, 2)], UNCLEAR),
     "reused number": ([*REUSED, order(3, "DC", "a")], "a:stopped b"),
     "either drug": ([*REUSED, order(3, "DC")], UNCLEAR),
     "other drug": ([REUSED[0], order(3, "DC", "b")], UNCLEAR),
     "other drug, other codes": (
-        [order(1, "NW", "Heparin sodium"), order(2, "DC", "Warfarin sodium", "NDC")],
+        [order(1, "NW", "Insulin glargine"), order(2, "DC", "Insulin lispro", "NDC")],
         UNCLEAR,
     ),
     "same drug, other codes": (
-        [order(1, "NW", "24 HR Metformin 500 MG"), order(2, "DC", "METFORMIN ER", "NDC")],
+        [order(1, "NW", "Metformin ER"), order(2, "DC", "METFORMIN ER", "NDC")],
         "METFORMIN ER:stopped",
     ),
-    "stopped first": ([order(3, "DC"), REUSED[0], order(4, "NW", "b")], "Unnamed:stopped b"),
-    "changed drug": ([REUSED[0], order(2, "XO", "b"), order(3, "DC")], "b:stopped"),
+    "stopped first": ([order(3, "DC"), REUSED[0], order(4, "NW", "b")], "a:stopped b", BOTH),
+    "stopped before reuse": ([order(1, "DC"), REUSED[1]], "Unnamed:stopped b", BOTH),
+    "held first": ([order(3, "HD"), REUSED[0], order(2, "RL")], "a:on-hold"),
+    "changed drug": ([*CHANGED, order(3, "DC")], "b:stopped"),
+    "changed first": (CHANGED[::-1], UNCLEAR),
+    "changed and stopped first": ([order(3, "DC", "b"), REUSED[0]], UNCLEAR),
+    "changed, then repeated": ([*CHANGED, REUSED[0] + b"|"], "b"),
+    "former drug stopped": ([*CHANGED, order(3, "DC", "a")], UNCLEAR),
+    "former drug ordered": ([*CHANGED, order(3, "NW", "a")], UNCLEAR),
+    "reused, in reverse": ([order(3, "DC", "b"), *REUSED[::-1]], "a b:stopped", BOTH),
 }
 
 
 @pytest.mark.parametrize("case", CASES)
 async def test_message_finds_its_target_or_changes_nothing(ward: Ward, case: str) -> None:
-    (*earlier, last), expected = CASES[case]
-    await ward.accept(*earlier)
-    outcome = (UNCLEAR, await chart(ward)) if expected == UNCLEAR else ("AA", expected)
+    (*earlier, last), expected, *warned = CASES[case]
+    for each in earlier:
+        assert await ward.send(each) in ("AA", BOTH)
+    answer = BOTH if warned else "AA"
+    outcome = (UNCLEAR, await chart(ward)) if expected == UNCLEAR else (answer, expected)
     assert (await ward.send(last), await chart(ward)) == outcome
 
 
