@@ -13,6 +13,9 @@ from tests.web.patients import Patient, press
 ATTACK = b"<script>window.ran = 1</script><img src='https://evil.example/' onerror='window.ran=1'/>"
 HTML = ATTACK + b"<P style='color:red'>Give 5 &micro;g if K < 3 or Na > 150</P>"
 SVG = b"<svg xmlns='http://www.w3.org/2000/svg' onload='window.ran=1'>" + ATTACK + b"</svg>"
+CDA = b"""<ClinicalDocument><component><structuredBody><section><title>Plan</title>
+<text><content revised="delete">9</content> 8 mg</text><entry><text>Negated</text></entry></section>
+<section><title>Diet</title></section></structuredBody></component></ClinicalDocument>"""
 GIF = b"GIF89a\1\0\1\0\x80\0\0\0\0\0\xff\xff\xff,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"
 DOWNLOADS = {
     "Report": ("application/pdf", b"%PDF-1.4", ".pdf"),
@@ -47,6 +50,10 @@ def test_patients_and_clinicians_open_documents_and_nothing_in_them_runs(
         "Letter": (inline("Text/Plain; charset=ISO-8859-1", b"5 \xb5g"), "5 µg"),
         "Linked": ({"url": binary}, "Went home."),
         "Page": (inline("text/html", HTML), "Give 5 µg if K < 3 or Na > 150"),
+        "CDA": (inline("application/xml", CDA), "Plan [crossed out: 9] 8 mg Diet"),
+        "Word": (inline("text/html", b"<meta charset='windows-1252'>6 \xb5g"), "6 µg"),
+        "Notepad": (inline("text/plain", "7 µg".encode("utf-16")), "7 µg"),
+        "Reversed": (inline("text/plain", "Give \u202e15 mg".encode()), "Give 15 mg"),
         "False text": (inline("text/plain", HTML), "<script>"),
         "Outside": ({"url": "https://evil.example/Binary/1"}, "is not in the part of the record"),
         "Script": ({"url": "javascript:window.ran=1"}, "is not in the part of the record"),
@@ -55,7 +62,7 @@ def test_patients_and_clinicians_open_documents_and_nothing_in_them_runs(
     files |= {title: inline(kind, data) for title, (kind, data, _) in DOWNLOADS.items()}
     content = [{"attachment": file | {"title": title}} for title, file in files.items()]
     post("DocumentReference", status="current", subject=subject, content=content)
-    photo = inline("image/gif", GIF) | {"title": "Wound"}
+    photo = inline("image/gif", GIF + ATTACK) | {"title": "Wound"}
     post("Media", status="completed", subject=subject, content=photo)
 
     desk = devices.open(doctor, f"clinician/read?patient={patient.id}")

@@ -1,6 +1,7 @@
 """An entry drops nothing, and shows what a prescriber would act on without a click."""
 
 import json
+import random
 import re
 from collections.abc import Iterator
 from datetime import date
@@ -10,6 +11,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
+from client.fhir_json import parse
+from gateway.repository.summary.text import dosage_lines
 from tests.network.gateways import A, Gateways
 from tests.web.checks import check
 from tests.web.harness import ROOT, Consortium, Devices, wait
@@ -59,11 +62,87 @@ def test_agrees_with_the_gateway_on_what_is_current(page: Page) -> None:
     assert page.evaluate(script, CURRENT) == []
 
 
+def generated_dosage(rng: random.Random) -> Json:
+    def some(**choices: list[Any]) -> Json:
+        return {name: rng.choice(each) for name, each in choices.items() if rng.random() < 0.4}
+
+    amounts = [quantity(0.5), quantity(1, "d"), quantity(2, "hrs", code="h"), {"value": 2}]
+    amounts += [quantity(5, comparator=each) for each in ("<", ">=")]
+    ranges = [some(low=amounts, high=amounts)]
+    ratios = [{"numerator": rng.choice(amounts), "denominator": rng.choice(amounts)}]
+    events = ["MORN.early", "NOON", "NIGHT", "HS", "PHS", "WAKE", "ACM", "PC", "CV"]
+    repeat = some(
+        when=[rng.sample(events, count) for count in (1, 2)],
+        offset=[0, 1, 30],
+        dayOfWeek=[["mon"], ["tue", "sun"]],
+        timeOfDay=[["08:00:00"], ["08:30:15", "20:00:00"]],
+        boundsRange=ranges,
+    )
+    for name in ("frequency", "period", "duration", "count"):
+        repeat |= some(**{name: [1, 2], f"{name}Max": [2, 3]})
+    repeat |= {name: rng.choice(["h", "d", "wk"]) for name in ("periodUnit", "durationUnit")}
+    doses = [
+        some(doseQuantity=amounts, rateRatio=ratios, type=[named("Ordered")]),
+        some(rateRange=ranges, doseRange=ranges, type=[named("Calculated")]),
+    ]
+    return {"timing": {"repeat": repeat}, "route": named("Oral")} | some(
+        sequence=[1, 2, 10],
+        doseAndRate=[doses[:1], doses],
+        site=[{"coding": [{"code": "1"}, {"code": "2", "display": "Left arm"}]}],
+        asNeededBoolean=[True, False],
+        maxDosePerPeriod=ratios,
+        text=["Oral", "at bedtime"],
+    )
+
+
 def test_agrees_with_the_gateway_on_dosages(page: Page) -> None:
-    script = 'async (dosages) => (await import("/app/record/dosage.js")).dosageLines(dosages)'
-    for case in DOSAGES:
-        lines = page.evaluate(script, case["dosages"])
-        assert lines == [in_words(each) for each in case["lines"]]
+    rng = random.Random(0)
+    cases = [each["dosages"] for each in DOSAGES]
+    cases += [[generated_dosage(rng), generated_dosage(rng)] for _ in range(500)]
+    script = """async (cases) =>
+        JSON.parse(cases).map((await import("/app/record/dosage.js")).dosageLines)"""
+    parsed: Any = parse(json.dumps({"cases": cases}).encode())
+    for case, lines in zip(parsed["cases"], page.evaluate(script, json.dumps(cases)), strict=True):
+        assert lines == [in_words(each) for each in dosage_lines(case)]
+        assert "every 1 day" not in str(lines)
+
+
+@pytest.mark.parametrize(
+    ("markup", "words"),
+    [
+        ("Give <del>50</del> 1<b>0</b> mg", "Give [crossed out: 50] 10 mg"),
+        ("<i style='text-decoration:line-through'><i>5</i>0</i>5 mg", "[crossed out: 50]5 mg"),
+        ("10<sup class='a'>9</sup>/L &micro;g", "10^9/L µg"),
+        ("Give <b title='K>5'>2</b><!-- > 0 --><script>0</script> mg", "Give 2 mg"),
+        ("<section>Day 1</section><section>5 mg</section>", "Day 1 5 mg"),
+        ("<tr><td>1</td><td/><td>5</td></tr>", "| 1 | | 5"),
+        ("<input type=checkbox>HIV <input checked type='radio'>Gout", "☐ HIV ☑ Gout"),
+        ("<![CDATA[a <b or c> d]]>", "a <b or c> d"),
+        ("Give &#x202e;15 mg", "Give 15 mg"),
+    ],
+)
+def test_markup_keeps_its_meaning_as_text(page: Page, markup: str, words: str) -> None:
+    record = show(page, order("A") | {"text": {"status": "additional", "div": markup}})
+    assert " ".join(record.locator("dd").inner_text().split()) == words
+
+
+def test_modifiers_are_marked_on_collapsed_rows(page: Page) -> None:
+    modified = {"modifierExtension": [{"url": "urn:x:of-donor", "valueBoolean": True}]}
+    visit = {"resourceType": "Encounter", **modified}
+    record = show(page, result("2020", modified, valueQuantity=quantity(5)), visit)
+    assert record.inner_text().count("changes the meaning") == 2
+
+
+def test_care_plan_activities_read_as_instructions(page: Page) -> None:
+    walk = {"status": "scheduled", "scheduledString": "Daily", "description": "Walk"}
+    lift = {"code": named("Lifting"), "doNotPerform": True}
+    lift |= {"scheduledPeriod": {"end": "2021", "start": "2020"}}
+    activities = [{"detail": walk | {"doNotPerform": False}}, {"detail": lift}]
+    record = show(page, {"resourceType": "CarePlan", "activity": activities})
+    assert record.locator("dd").all_inner_texts() == [
+        "Walk · Scheduled · When: Daily",
+        "Must not be given or done · Lifting · When: from 2020, until 2021",
+    ]
 
 
 def facts_in(value: Any, name: str = "") -> Iterator[str]:

@@ -161,7 +161,7 @@ def test_a_care_plan_is_read_questioned_and_accepted(
     plan = patient.run_about(doctor, "careplan", "propose", SAMPLES / "care-plan.json")["plan"]
     page = patient.open("home")
     go(page, "Read the plan")
-    shows(page, "Anticoagulation at home", "Blood clotting test (INR); When: once a week")
+    shows(page, "Anticoagulation at home", "(INR) · Scheduled · When: once a week")
     check(page)
     note_text = "May I still go swimming?"
     devices.secrets.append(note_text.encode())

@@ -255,7 +255,7 @@ def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:
         ),
         (dose | daily(dayOfWeek=["mon"]), "15 mg, once a day, on Monday"),
         (dose | daily(frequency=1, frequencyMax=4), "15 mg, 1 to 4 times a day"),
-        (dose | daily(when=["MORN", "EVE"]), "15 mg, every 1 day, in the morning, in the evening"),
+        (dose | daily(when=["MORN", "EVE"]), "15 mg, every day, in the morning, in the evening"),
         (dose | {"patientInstruction": "with food"}, "15 mg, with food"),
         ({"doseAndRate": [{"doseRange": limits(1, 2)}]} | daily(), "1 mg to 2 mg, once a day"),
         ({"doseAndRate": [{"rateQuantity": quantity(2, "mg/h")}]}, "at 2 mg/h"),

@@ -5,7 +5,7 @@ agreement.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final, cast
+from typing import Final
 
 from client.bundle import objects_at
 from client.fhir_json import Number, Value
@@ -29,7 +29,7 @@ _EVENTS: Final = {
     "NIGHT": "at night",
     "HS": "at bedtime",
     "WAKE": "after waking",
-    "PHS": "after sleep",
+    "PHS": "after falling asleep",
     **{
         code + suffix: f"in the {part}{name}"
         for code, name in (("MORN", "morning"), ("AFT", "afternoon"), ("EVE", "evening"))
@@ -56,8 +56,9 @@ def texts(name: str, value: Value) -> list[str]:
             found = [text]
         case {"code": str(text)}:
             found = [text]
-        case {"coding": [first, *_]}:
-            found = texts(name, first)
+        case {"coding": [_, *_] as codings}:
+            named = (it for it in codings if isinstance(it, dict) and "display" in it)
+            found = texts(name, next(named, codings[0]))
         case list():
             found = [text for each in value for text in texts(name, each)]
         case dict() if name == "component":
@@ -76,17 +77,23 @@ def dosage_lines(dosages: Sequence[Resource]) -> list[str]:
     ]
     if len({number for number, _ in steps}) == 1:
         return [line for _, line in steps]
-    steps.sort(key=lambda step: (len(step[0]), step[0]))
+    steps.sort(key=lambda step: (not step[0], len(step[0]), step[0]))
     return [f"Step {number}: {line}" if number else line for number, line in steps]
 
 
+def _dose(part: Resource) -> str:
+    dose = _text(part.get("doseQuantity") or part.get("doseRange"))
+    rate = part.get("rateQuantity") or part.get("rateRange") or part.get("rateRatio")
+    return ", ".join(filter(None, (dose, _phrase("at {}", rate))))
+
+
 def _dosage(dosage: Resource) -> Iterator[str]:
-    for _, each in objects_at(dosage, ("doseAndRate",)):
-        kind = _phrase(" ({})", each.get("type"))
-        for prefix, template in (("dose", "{}"), ("rate", "at {}")):
-            yield from (_phrase(template, each[it]) + kind for it in each if it.startswith(prefix))
+    doses = [each for _, each in objects_at(dosage, ("doseAndRate",)) if _dose(each)]
+    differ = len(set(map(_dose, doses))) > 1
+    for each in doses:
+        yield _dose(each) + (_phrase(" ({})", each.get("type")) if differ else "")
     for _, timing in objects_at(dosage, ("timing",)):
-        yield from _timing(timing)
+        yield ", ".join(filter(None, _timing(timing)))
     if (reason := dosage.get("asNeededCodeableConcept")) or dosage.get("asNeededBoolean"):
         yield "as needed" + _phrase(" for {}", reason)
     for name in ("route", "site", "method"):
@@ -127,7 +134,7 @@ def _frequency(repeat: Resource) -> str:
         return times if frequency else ""
     counts = (len([*texts("", repeat.get(name))]) for name in ("when", "timeOfDay", "dayOfWeek"))
     if not frequency and max(counts) > 1:  # A dose in the morning and at bedtime is not one dose.
-        return f"every {_measure(period, unit)}"
+        return f"every {_UNITS.get(unit, unit) if period == '1' else _measure(period, unit)}"
     if period == "1" and unit in _UNITS:
         return f"{times} {'an' if unit == 'h' else 'a'} {_UNITS[unit]}"
     return f"{times} every {_measure(period, unit)}"
@@ -138,15 +145,19 @@ def _event(code: str, offset: str) -> str:
     if offset in {"", "0"}:
         return event
     # FHIR counts an offset forward unless the event's definition says otherwise, as bedtime's does.
-    if not event.startswith(("before", "after")):
-        relation = "before" if code == "HS" else "after"
-        event = f"{relation} {event.split(' ', 1)[-1]}"
-    return f"{_measure(offset, 'min')} {event}"
+    event = "before bedtime" if code == "HS" else event
+    minutes = _measure(offset, "min")
+    if event.startswith(("before", "after")):
+        return f"{minutes} {event}"
+    return f"{event} plus {minutes}"
 
 
 def _span(repeat: Resource, name: str) -> str:
-    low, high = _text(repeat.get(name)), _text(repeat.get(f"{name}Max"))
-    return f"{low or 'up'} to {high}" if high else low
+    return _from_to(_text(repeat.get(name)), _text(repeat.get(f"{name}Max")))
+
+
+def _from_to(low: str, high: str) -> str:
+    return low if high in {"", low} else f"{low or 'up'} to {high}"
 
 
 def _times(count: str) -> str:
@@ -164,16 +175,18 @@ def _phrase(template: str, value: Value) -> str:
 
 
 def _text(value: Value) -> str:
+    if not isinstance(value, dict):
+        return ", ".join(texts("", value))
     match value:
         case {"numerator": numerator, "denominator": denominator}:
             return f"{_text(numerator)} per {_text(denominator)}"
-        case {"low": low, "high": high}:
-            return f"{_text(low)} to {_text(high)}"
+        case {"high": high}:
+            return _from_to(_text(value.get("low")), _text(high))
         case {"low": low}:
             return f"at least {_text(low)}"
-        case {"high": high}:
-            return f"up to {_text(high)}"
-        case {"value": Number(text=number), "code": str(unit), **rest} if unit in _UNITS:
-            return _text(cast("Value", rest.get("comparator"))) + _measure(number, unit)
+        case {"value": Number(text=number)}:
+            code, unit, sign = (_text(value.get(it)) for it in ("code", "unit", "comparator"))
+            sign = sign.replace("<=", "≤").replace(">=", "≥")
+            return f"{sign} {_measure(number, code if code in _UNITS else unit or code)}".strip()
         case _:
             return ", ".join(texts("", value))

@@ -164,7 +164,8 @@ export const statusesOf = (resource) =>
     .concat(resource?.doNotPerform ? "do-not-perform" : "")
     .filter((code) => code && !USUAL_STATUSES.includes(code))
     .filter((code) => code !== "completed" || !ONE_TIME.includes(resource.resourceType))
-    .map((code) => plain("statuses", code) || code);
+    .map((code) => plain("statuses", code) || code)
+    .concat(modifiersIn(resource).length ? [t("fhir.modified")] : []);
 
 /** @param {string} kind A resource type. */
 export const groupOf = (kind) =>
@@ -337,7 +338,7 @@ export function describe(resource, around = ALONE) {
     address: at("address").map((each) =>
       joined(", ", ...["line", "postalCode", "city"].flatMap((path) => texts(each, path))),
     ),
-    contact: texts(resource, "telecom.value"),
+    contact: [...new Set(texts(resource, "telecom.value"))],
     notes: texts(resource, "note.text"),
   };
   const details = {
@@ -350,7 +351,6 @@ export function describe(resource, around = ALONE) {
     warnings: [
       ...(resource?.criticality === "high" ? [t("fhir.critical")] : []),
       ...marksOf(resource, around),
-      ...(modifiersIn(resource).length ? [t("fhir.modified")] : []),
     ],
     facts,
     details,

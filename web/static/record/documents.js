@@ -7,9 +7,10 @@ import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
 import { Around } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
-import { Button, download, html } from "../lib/ui.js";
+import { Button, Details, download, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { text } from "./values.js";
+import { wordsOf } from "./elements.js";
+import { inOrder, text } from "./values.js";
 /** @import {Bytes} from "../lib/bytes.js" */
 /** @import {FileProps} from "./files.js" */
 
@@ -33,6 +34,8 @@ const EXTENSIONS = new Map([
 const IMAGE = /^image\/(bmp|gif|jpeg|png|webp)$/;
 const TEXT = /^(text\/(?!rtf)|application\/(.+\+)?(json|xml)$)/;
 const HTML = ["text/html", "application/xhtml+xml"];
+/** A CDA section states its content as text. Its entries repeat that in codes, or negate a code. */
+const CDA_ENTRY = /<entry(?:\s[^<>]*)?(?<!\/)>.*?(?:<\/entry\s*>|$)/gs;
 const BINARY = /(?:^|\/)Binary\/([0-9a-f]{64})(?:\/_history\/(\d+))?$/;
 /** Laying out a longer text would freeze the page. */
 const TEXT_BYTES_MAX = 1 << 20;
@@ -61,7 +64,7 @@ export function Document({ file, resource, read }) {
     const declared = (text(found, "contentType") || text(file, "contentType")).toLowerCase();
     const type = declared.split(";")[0].trim();
     const save = () => download(`medlock-document.${EXTENSIONS.get(type) ?? "bin"}`, bytes);
-    const view = await viewOf(bytes, type, declared.match(/;\s*charset="?([\w-]+)/)?.[1]);
+    const view = await viewOf(bytes, type, charsetOf(bytes, declared));
     if (!view) save();
     setOpened({ view, save });
   }
@@ -88,10 +91,26 @@ function bytesOf(data) {
 }
 
 /**
- * Renders a text or an image. Returns null for any other file, and for one that does not decode.
- * @param {Bytes} bytes @param {string} type
+ * Returns the encoding that a byte order mark, the media type or the markup states, in that order.
+ * @param {Bytes} bytes @param {string} declared
  */
-async function viewOf(bytes, type, charset = "utf-8") {
+function charsetOf(bytes, declared) {
+  const head = String.fromCharCode(...bytes.subarray(0, 1024));
+  const marks = { "utf-8": "\xef\xbb\xbf", "utf-16le": "\xff\xfe", "utf-16be": "\xfe\xff" };
+  return (
+    Object.entries(marks).find(([, mark]) => head.startsWith(mark))?.[0] ??
+    declared.match(/;\s*charset="?([\w-]+)/)?.[1] ??
+    // Markup that can be read as ASCII is not UTF-16, whatever it says.
+    head.match(/<(?:meta|\?xml)[^>]*(?:charset|encoding)=["']?(?!utf-16)([\w-]+)/i)?.[1] ??
+    "utf-8"
+  );
+}
+
+/**
+ * Renders a text or an image. Returns null for any other file, and for one that does not decode.
+ * @param {Bytes} bytes @param {string} type @param {string} charset
+ */
+async function viewOf(bytes, type, charset) {
   if (IMAGE.test(type)) {
     const bitmap = await createImageBitmap(new Blob([bytes], { type })).catch(() => null);
     return bitmap && html`<${Picture} bitmap=${bitmap} />`;
@@ -103,27 +122,13 @@ async function viewOf(bytes, type, charset = "utf-8") {
   } catch {
     return null; // A guess at the encoding could turn "µg" into "g".
   }
-  if (!HTML.includes(type)) return html`<pre>${written}</pre>`;
+  const source = html`<pre>${inOrder(written)}</pre>`;
+  const body = type.endsWith("xml") ? written.indexOf("<structuredBody") : -1;
+  if (body < 0 && !HTML.includes(type)) return source;
+  const markup = HTML.includes(type) ? written : written.slice(body).replace(CDA_ENTRY, "");
   return html`<p class="notice warning">${t("document.text_only")}</p>
-    <pre>${wordsOf(written)}</pre>`;
-}
-
-/**
- * Returns the text of an HTML page. The browser's parser sees it only once no "<" is left, to
- * decode its character references. @param {string} markup
- */
-function wordsOf(markup) {
-  const escaped = markup
-    .replace(/<!--.*?(?:-->|$)|<(script|style)\b[^<>]*(?<!\/)>.*?(?:<\/\1\s*>|$)/gis, "")
-    .replace(/<\/?(br|d[dt]|div|h\d|li|p|pre|title|tr)\b[^<>]*>/gi, "\n")
-    .replace(/<t[dh]\b[^<>]*>/gi, " | ")
-    .replace(/<sup\b[^<>]*>/gi, "^")
-    .replace(/<(del|s|strike)\b[^<>]*>/gi, `[${t("document.struck")} `)
-    .replace(/<\/(del|s|strike)\s*>/gi, "]")
-    .replace(/<[a-z/!?][^<>]*>/gi, "")
-    .replace(/\n\s*\n/g, "\n\n")
-    .replaceAll("<", "&lt;");
-  return new DOMParser().parseFromString(escaped.trim(), "text/html").body.textContent;
+    <pre>${inOrder(wordsOf(markup))}</pre>
+    <${Details}>${source}<//>`;
 }
 
 /** A canvas needs no URL, which could be opened as a page. @param {{bitmap: ImageBitmap}} props */

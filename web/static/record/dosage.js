@@ -8,7 +8,7 @@ const phrase = (name, value) => value && t(`fhir.dosage.${name}`, { value });
 
 /** @param {string} low @param {string} high */
 const fromTo = (low, high) =>
-  low && high && low !== high ? t("fhir.between", { low, high }) : low || phrase("at_most", high);
+  low && high && low !== high ? t("fhir.between", { low, high }) : low || phrase("up_to", high);
 
 /** @param {any} low @param {any} high */
 const numbers = (low, high) => fromTo(decimal(low), decimal(high));
@@ -47,14 +47,16 @@ function times(low, high) {
 function frequencyOf(repeat) {
   const { frequency, frequencyMax, period, periodMax } = repeat;
   const unit = text(repeat, "periodUnit");
-  const every =
-    (numbers(period, periodMax) === "1" && plain("every", unit)) ||
+  /** @param {string} table The names for a period of one unit. */
+  const interval = (table) =>
+    (numbers(period, periodMax) === "1" && plain(table, unit)) ||
     phrase("every", span(unit, period, periodMax));
+  const every = interval("every");
   // "Every day, in the morning and in the evening" is not once a day.
   const hasTimes = ["when", "timeOfDay", "dayOfWeek"].some((it) => all(repeat, it).length > 1);
   const implied = every && !hasTimes && !frequencyMax ? 1 : undefined;
   const often = times(frequency ?? implied, frequencyMax);
-  return often ? joined(" ", often, every) : phrase("every", span(unit, period, periodMax));
+  return often ? joined(" ", often, every) : interval("each");
 }
 
 /** Names a time of day, such as "30 minutes before breakfast". @param {string} code */
@@ -67,11 +69,16 @@ function eventOf(code, /** @type {any} */ offset) {
     : joined(" ", event, phrase("offset", minutes));
 }
 
+/** @param {string} name @param {string[]} written */
+const dates = (name, written) => written.map((it) => phrase(name, momentOf(it) || it));
+
+/** @param {any} period */
+export const periodOf = (period) =>
+  joined(", ", ...dates("from", texts(period, "start")), ...dates("until", texts(period, "end")));
+
 /** Formats a Timing, for example as "once a week, on Monday". @param {any} timing */
 export function scheduleOf(timing) {
   const repeat = timing?.repeat ?? {};
-  /** @param {string} name @param {string} path */
-  const dates = (name, path) => texts(timing, path).map((it) => phrase(name, momentOf(it) || it));
   return joined(
     ", ",
     frequencyOf(repeat),
@@ -82,9 +89,8 @@ export function scheduleOf(timing) {
     phrase("over", span(text(repeat, "durationUnit"), repeat.duration, repeat.durationMax)),
     phrase("total", times(repeat.count, repeat.countMax)),
     phrase("for", measure(repeat.boundsDuration) || range(repeat.boundsRange)),
-    ...dates("from", "repeat.boundsPeriod.start"),
-    ...dates("until", "repeat.boundsPeriod.end"),
-    ...dates("on", "event"),
+    periodOf(repeat.boundsPeriod),
+    ...dates("on", texts(timing, "event")),
   );
 }
 
@@ -98,8 +104,9 @@ function doseOf(part) {
 /** @param {any} dosage */
 function lineOf(dosage) {
   const doses = [dosage, ...all(dosage, "doseAndRate")].filter(doseOf);
+  const differ = new Set(doses.map(doseOf)).size > 1;
   /** @param {any} part */
-  const typeOf = ({ type }) => (doses.length > 1 && nameOf(type) ? `(${nameOf(type)})` : "");
+  const typeOf = ({ type }) => (differ && nameOf(type) ? `(${nameOf(type)})` : "");
   const parts = new Set([
     ...doses.map((part) => joined(" ", doseOf(part), typeOf(part))),
     scheduleOf(dosage?.timing),

@@ -2,8 +2,8 @@
 
 import { html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { measure, ratio, scheduleOf } from "./dosage.js";
-import { all, between, decimal, joined, momentOf, money, nameOf, plain, text } from "./values.js";
+import { measure, periodOf, ratio, scheduleOf } from "./dosage.js";
+import { all, between, decimal, momentOf, money, nameOf, plain, text } from "./values.js";
 
 /** @typedef {[label: string, values: unknown[]]} Row */
 /** @typedef {(reference: any) => string} Namer Names the target of a Reference. */
@@ -14,13 +14,21 @@ const DATE = /^\d{4}-\d\d(-\d\d(T[\d:.]+(Z|[+-]\d\d:\d\d))?)?$/;
 const TYPE_SUFFIX =
   /(Age|Boolean|Code|CodeableConcept|Coding|Date|DateTime|Decimal|Integer|Period|Quantity|Range|Ratio|Reference|String|Timing)$/;
 const CODED = /^(category|criticality|gender|intent|priority|severity|status|type|use)$/;
-const ENTITIES = new Map(Object.entries({ lt: "<", gt: ">", amp: "&", quot: '"', apos: "'" }));
+const UNLABELED = ["detail", "code", "display", "description", "text", "value", "status"];
+const STRUCK = /line-through|revised=.delete/;
+const UNSEEN = /<!--.*?(?:-->|$)|<(script|style)\b[^<>]*(?<!\/)>.*?(?:<\/\1\s*>|$)/gis;
+const TAG = /<(\/?)([a-z!?][\w:-]*)(?=[\s/>])((?:"[^"<]*"|'[^'<]*'|[^<>"'])*)>/gi;
+/** Any other element starts a line, so that two numbers never run together. */
+const INLINE =
+  /^(a|abbr|b|big|code|content|del|em|font|i|ins|label|mark|s|small|span|strike|strong|su[bp]|t[dht]|u)$/;
 /** The data types that read as one phrase, by their elements. @type {[RegExp, Namer][]} */
 const PHRASES = [
   [/^(coding|text)$/, nameOf],
   [/^(system|version|code|display|userSelected)$/, (coding) => nameOf({ coding })],
   [/^(value|comparator|unit|system|code)$/, measure],
   [/^(value|currency)$/, money],
+  [/^(start|end)$/, periodOf],
+  [/^(display|identifier|type)$/, (link) => text(link, "display")],
   [/^(low|high)$/, between],
   [/^(numerator|denominator)$/, ratio],
   [/^(event|repeat|code)$/, (timing) => timing.repeat && scheduleOf(timing)],
@@ -37,25 +45,49 @@ function labelOf(element) {
   );
 }
 
-/** Returns a narrative's text. No parser sees the untrusted markup. @param {string} markup */
-const narrativeOf = (markup) =>
-  markup
-    .replace(/\s+/g, " ")
-    .replace(/<(\/(p|div|tr|li|h\d)|br ?\/?)>/g, "\n")
-    .replaceAll("<sup>", "^")
-    .replace(/<[^<>]*>/g, " ")
-    .replace(/&(#?)(\w+);/g, (whole, isNumber, name) => {
-      const point = isNumber ? Number(`0${name}`) : NaN;
-      return point <= 0x10ffff ? String.fromCodePoint(point) : (ENTITIES.get(name) ?? whole);
-    })
-    .trim();
+/**
+ * Returns the text of untrusted HTML or CDA. The browser's parser sees it only once no "<" is left,
+ * to decode its character references. @param {string} markup
+ */
+export function wordsOf(markup) {
+  const struck = { name: "", depth: 0 };
+  /** Brackets the outermost element that is crossed out. @type {(...parts: string[]) => string} */
+  function bracket(slash, name, attributes) {
+    if (attributes.endsWith("/")) return "";
+    if (struck.depth) {
+      if (name === struck.name) struck.depth += slash ? -1 : 1;
+      return struck.depth ? "" : "]";
+    }
+    if (slash || !(/^(del|s|strike)$/.test(name) || STRUCK.test(attributes))) return "";
+    Object.assign(struck, { name, depth: 1 });
+    return `[${t("document.struck")} `;
+  }
+  /** @type {(...parts: string[]) => string} */
+  function replacement(slash, name, attributes) {
+    if (name === "input" && /checkbox|radio/.test(attributes))
+      return /\schecked\b/.test(attributes) ? "☑ " : "☐ ";
+    if (/^(br|hr|img|input)$/.test(name)) return "\n";
+    const [mark, gap] = [bracket(slash, name, attributes), INLINE.test(name) ? "" : "\n"];
+    if (slash) return mark + gap;
+    return (name === "sup" ? "^" : /^t[dh]$/.test(name) ? " | " : gap) + mark;
+  }
+  const escaped = markup
+    .replace(/<!\[CDATA\[(.*?)(?:\]\]>|$)/gs, (_, literal) => literal.replaceAll("<", "&lt;"))
+    .replace(UNSEEN, "")
+    .replace(TAG, (_, slash, name, rest) =>
+      replacement(slash, name.toLowerCase(), rest.toLowerCase()),
+    )
+    .replace(/\n\s*\n/g, "\n")
+    .replaceAll("<", "&lt;");
+  return new DOMParser().parseFromString(escaped.trim(), "text/html").body.textContent ?? "";
+}
 
 /** @param {unknown} value @param {string} name */
 function primitiveOf(value, name) {
   if (typeof value === "boolean") return t(`fhir.boolean.${value}`);
   if (typeof value !== "string") return decimal(value);
   const isDate = DATE.test(value) && !/^(code|value|id|lotNumber|text)$|String$/.test(name);
-  const written = name === "div" ? narrativeOf(value) : value;
+  const written = name === "div" ? wordsOf(value) : value;
   return (isDate && momentOf(value)) || text({ written }, "written");
 }
 
@@ -82,13 +114,19 @@ function inWords(value, name, targetOf, depth = 0) {
     if (phrase) return phrase;
   }
   if (value.div) return primitiveOf(value.div, "div");
-  const rows = rowsOf(value, targetOf, depth + 1);
-  const isBare = (/** @type {string} */ label) =>
-    ["code", "detail", "display", "text", "value"].map(labelOf).includes(label);
-  const words = rows.map(([label, values]) =>
-    joined(": ", isBare(label) ? "" : label, values.join(", ")),
-  );
-  return depth && rows.length > 1 ? `(${words.join("; ")})` : words.join("; ");
+  // What an element is about comes first, and needs no label.
+  const { doNotPerform, ...rest } = value;
+  const rows = rowsOf(rest, targetOf, depth + 1);
+  const bare = UNLABELED.map(labelOf);
+  const words = [
+    ...(doNotPerform ? [plain("statuses", "do-not-perform")] : []),
+    ...bare.flatMap((first) => rows.flatMap(([label, values]) => (label === first ? values : []))),
+    ...rows.flatMap(([label, values]) =>
+      bare.includes(label) ? [] : `${label}: ${values.join(", ")}`,
+    ),
+  ];
+  const isNested = depth > 0 && words.length > 1 && name !== "detail";
+  return isNested ? `(${words.join(" · ")})` : words.join(" · ");
 }
 
 /**

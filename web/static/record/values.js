@@ -33,9 +33,12 @@ const FLAGS = {
 export const all = (value, path) =>
   path.split(".").reduce((found, name) => found.flatMap((each) => each?.[name] ?? []), [value]);
 
+/** Removes the characters that could make "15" read as "51". @param {string} written */
+export const inOrder = (written) => written.replace(DIRECTION_CONTROLS, "");
+
 /** Isolates right-to-left text, which would reorder nearby numbers and mirror "<". */
 function isolated(/** @type {string} */ written) {
-  const bare = written.replace(DIRECTION_CONTROLS, "");
+  const bare = inOrder(written);
   return RIGHT_TO_LEFT.test(bare) ? `\u2068${bare.replaceAll(/\s/g, " ")}\u2069` : bare;
 }
 
