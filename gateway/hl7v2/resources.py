@@ -49,6 +49,7 @@ _STAGES: Final = {
 }
 """Ranks the statuses of a test result or document, to tell which of two messages is the later one.
 Only a correction changes a final result (HL7 table 0085)."""
+_PRESCRIPTION: Final = {"medicationCodeableConcept", "dosageInstruction"}
 _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
@@ -205,7 +206,7 @@ def apply(
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
     is_late = is_older(converted, before)
     if is_late and converted.type == "MedicationRequest":
-        after = _with_late_order(before, _merged(converted, before, changes), converted.fact)
+        after = _with_late_order(before, replace(converted, changes=changes))
         return {converted.placeholder: after} if after != before else {}
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
@@ -220,7 +221,9 @@ def apply(
     if is_late:  # A late message supplies the content, but not its outdated status.
         after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
     if after == before:
-        return {}
+        if converted.fact.amends and _order_parts(converted):
+            after = stamped(converted, after)  # A release may have overtaken its hold.
+        return {converted.placeholder: after} if after != before else {}
     after.pop("text", None)  # A FHIR client's narrative describes the earlier content.
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: resolved(each, references) for name, each in new.items()}
@@ -244,12 +247,31 @@ def _bounded(
     return _union(listed, kept if kept == new else [*kept, rest])
 
 
-def _with_late_order(stored: Resource, late: Resource, fact: Fact) -> Resource:
-    """Returns the order `stored` with what it learns from `late`, which it has overtaken."""
+def _with_late_order(stored: Resource, sent: Converted) -> Resource:
+    """Returns the order `stored` with what it learns from `sent`, which it has overtaken."""
+    times = {it.get("url"): it.get("valueInstant") for _, it in objects_at(stored, ("extension",))}
+    for url, changes in _order_parts(sent).items() if sent.fact.amends else ():
+        if not isinstance(at := times.get(url), str) or _instant(at) < sent.event_time.earliest:
+            stored = _with_times(_merged(sent, stored, changes), {url: sent.event_time})
+            stored.pop("text", None)
+    late = _merged(sent, stored, sent.changes)
     drug, keys = "medicationCodeableConcept", {"identifier": late["identifier"]}
     if stored.get(drug) == {"text": UNNAMED}:
         return late | stored | keys | {drug: late[drug]}
-    return stored | keys if fact.unplaced_key in keys_of(stored) else stored
+    return stored | keys if sent.fact.unplaced_key in keys_of(stored) else stored
+
+
+def _order_parts(sent: Converted) -> dict[str, Resource]:
+    """Divides a message about an order into its status and its prescription, by the URL of the
+    extension that says when each last changed. A message may have only one of them, so a hold must
+    not make an earlier change of the dose outdated."""
+    rest = dict(sent.changes)
+    parts: dict[str, Resource] = {}
+    if sent.type == "MedicationRequest" and (status := rest.pop("status", None)):
+        parts[f"{EXTENSION}status-time"] = {"status": status}
+    if sent.type == "MedicationRequest" and rest.keys() & _PRESCRIPTION:
+        parts[f"{EXTENSION}prescription-time"] = rest
+    return parts
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
@@ -319,7 +341,11 @@ def labeled(resource: Resource) -> Resource:
 def stamped(converted: Converted, resource: Resource) -> Resource:
     """Returns `resource` with extensions that record the event time and sending time of the message
     that `converted` came from, so that older messages can be recognized later."""
-    times = _times(converted)
+    parts = dict.fromkeys(_order_parts(converted), converted.event_time)
+    return _with_times(resource, parts | _times(converted))
+
+
+def _with_times(resource: Resource, times: Mapping[str, Moment]) -> Resource:
     extensions = objects_at(resource, ("extension",))
     kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]
     kept += [{"url": url, "valueInstant": at.earliest.isoformat()} for url, at in times.items()]

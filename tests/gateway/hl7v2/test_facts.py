@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -235,3 +236,22 @@ async def test_monitor_keeps_every_reading_of_one_order(ward: Ward) -> None:
     await ward.accept(report(2, obr(), readings[0].replace("|F|", "|C|")))
     stored = await ward.stored("Observation")
     assert sorted(each["valueQuantity"]["value"] for each in stored) == list(range(1_560))
+
+
+@pytest.mark.parametrize("controls", ["XO HD", "HD XO", "DC XO", "HD XO RL", "XO HD XO"])
+async def test_changes_of_an_order_arrive_in_any_sequence(ward: Ward, controls: str) -> None:
+    """A change (XO) has a dose but no status, and the other controls have only a status."""
+    sent = list(enumerate(controls.split(), 2))
+    dose = max(minute for minute, control in sent if control == "XO")
+    status = {"HD": "on-hold", "DC": "stopped", "RL": "active"}[
+        controls.replace("XO", "").split()[-1]
+    ]
+    for number, sequence in enumerate(permutations(sent)):
+        for minute, control in ((1, "NW"), *sequence, sequence[-1]):
+            encoded = [f"RXE||a^a^RXNORM|{minute}||mg"] if control in ("NW", "XO") else []
+            raw = message("RDE^O11", minute, pid(), f"ORC|{control}|{number}", *encoded)
+            assert await ward.send(raw) == "AA"
+        assert [
+            (it["status"], it["dosageInstruction"][0]["doseAndRate"][0]["doseQuantity"]["value"])
+            for it in await ward.stored("MedicationRequest")
+        ] == [(status, dose)] * (number + 1), sequence
