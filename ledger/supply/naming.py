@@ -60,6 +60,17 @@ def is_same_trade_item(name: str, other: str) -> bool:
     return first is not None and second is not None and first[1:13] == second[1:13]
 
 
+def packaging_levels(name: str) -> list[str]:
+    """Returns the names of a lot or product under all ten indicator digits, its own name first.
+    Any other name is returned alone."""
+    if not is_class(name):
+        return [name]
+    body, rest = name[len(_GTIN) + 1 : _PRODUCT_LENGTH - 1], name[_PRODUCT_LENGTH:]
+    total = sum(map(int, body[::2])) + 3 * sum(map(int, body[1::2]))
+    others = [digit for digit in range(10) if digit != int(name[len(_GTIN)])]
+    return [name, *[f"{_GTIN}{it}{body}{-(total + 3 * it) % 10}{rest}" for it in others]]
+
+
 def product_name(gtin: str) -> str:
     return _GTIN + gtin
 
