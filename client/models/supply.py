@@ -38,7 +38,6 @@ FindingCode = Literal[
     "serial_hidden",
     "lot_differs",
     "expiry_differs",
-    "no_pack",
     "no_lot",
     "no_serial",
     "dispensed",
@@ -50,7 +49,9 @@ FindingCode = Literal[
     "undone",
     "in_transit",
     "not_custodian",
-    "packed",
+    "held_inside",
+    "not_dispenser",
+    "rejected",
 ]
 ScannerFault = Literal["letter_case", "separator"]
 StepCode = Literal[
@@ -64,8 +65,9 @@ StepCode = Literal[
     "scan_pack",
     "request_key",
     "ask_supplier",
-    "receive",
-    "unpack",
+    "check_contents",
+    "ask_administrator",
+    "pass_on",
     "compare_label",
     "dispense",
 ]

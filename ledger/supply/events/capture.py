@@ -84,7 +84,7 @@ def capture(request: Request, action: SupplyCapture) -> None:
             )
             _check_new(context)
     try:
-        reversed_event = _take(context)
+        reversed_event = apply_event(context)
     except Rejected as rejection:
         request.state.discard()  # A half-applied event leaves containers that cannot be read.
         lacking = dict(claims.conflicts(context)) if rejection.code in _LACKING else {}
@@ -143,7 +143,7 @@ def _own_key(action: SupplyCapture) -> bytes:
     return action.event if action.declaration is None else action.declaration
 
 
-def _take(context: EventContext) -> int | None:
+def apply_event(context: EventContext) -> int | None:
     """Applies an EPCIS event to the state. Returns the number of the event it reverses, if any."""
     if context.action.declares_error:
         number = undoing.undo(context)

@@ -1,10 +1,11 @@
-"""Decides whether a pack may be dispensed, and advises what to do next.
+"""Says whether a pack may be dispensed, and advises what to do next.
 
-The command line and the web app both show this verdict. The module does no I/O.
+The ledger's own rule decides (`ledger.supply.queries.dry_run`). This module compares the label and
+explains a rejection. The command line and the web app both show its verdict.
 """
 
 import datetime as dt
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
@@ -14,17 +15,15 @@ from client.epcis.facts import day_after_ms, hidden_name
 from client.models.supply import Finding, FindingCode, StepCode
 from client.scanned import Scanned, scan
 from client.supply_text import HOLDS, format_expiry, format_time_ago
+from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, LotEntry
-from ledger.schema.stock import BLOCKED
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.amounts import millionths
-from ledger.supply.blocked import NOTHING_BLOCKED
-from ledger.supply.custody import holds_of_class, origin_at
+from ledger.supply.custody import ORDER, origin_at, origin_of
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
-from ledger.supply.queries.inventory import IN_HAND
-from ledger.supply.queries.stocks import stocks
+from ledger.supply.queries.dry_run import dispensing_rejections
+from ledger.supply.queries.inventory import inventory_of
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 
 STEPS: Final[Mapping[StepCode, str]] = {
@@ -40,8 +39,9 @@ STEPS: Final[Mapping[StepCode, str]] = {
     "scan_pack": "scan the square code on a single pack",
     "request_key": "ask the manufacturer to share the product's key with your organization",
     "ask_supplier": "set the goods aside, and ask your supplier why no delivery to you is recorded",
-    "receive": "record the delivery as received, then scan the pack again",
-    "unpack": "record that the pack was unpacked, then scan it again",
+    "check_contents": "open the container, and scan each pack in it",
+    "ask_administrator": "set the goods aside, and ask your administrator",
+    "pass_on": "leave the dispensing to a hospital, clinic or pharmacy",
     "compare_label": "compare the lot and expiry date with the label before you dispense",
     "dispense": "dispense the pack, and record that you did",
 }
@@ -56,14 +56,25 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "serial_hidden": "request_key",
     "lot_differs": "report",
     "expiry_differs": "report",
-    "no_pack": "scan_pack",
     "no_lot": "scan_pack",
     "no_serial": "scan_pack",
     "not_custodian": "ask_supplier",
-    "packed": "unpack",
+    "in_transit": "ask_supplier",
+    "held_inside": "check_contents",
+    "not_dispenser": "pass_on",
+    "rejected": "ask_administrator",
 }
 """Maps each problem with a scanned pack to the advised next step. Problems whose advice depends on
 who scanned the pack are not listed."""
+_FINDINGS: Final[Mapping[str, Finding]] = {
+    **{f"supply.{hold}": Finding(hold, HOLDS[hold]) for hold in ORDER},
+    "supply.held_inside": Finding("held_inside", "something inside is on quality hold"),
+    "supply.not_enough": Finding("not_custodian", "you have no stock of this lot"),
+    "supply.not_dispenser": Finding(
+        "not_dispenser", "only hospitals, clinics and pharmacies can dispense"
+    ),
+}
+"""Maps the ledger's rejection codes to the findings that they stand for."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
@@ -121,12 +132,14 @@ class Examiner:
         found = item_summary(self.state, name, self.now_ms)
         if found is None:
             return Examined((self._unknown(label),))
-        findings = tuple(self._findings(label, found))
+        reasons = tuple(dict.fromkeys((*found.reasons, *self._reasons_inside(found))))
+        problems = self._problems(found, reasons)
+        findings = (*self._label_findings(label, found), *self._ledger_findings(name, problems))
         amendment = None if found.lot is None else found.lot.amendment
         vouch = found.custody.entry.vouch
         vouchers = () if vouch is None else (vouch.member,)
         lot = _lot_of(found) or None
-        return Examined(findings, name, lot, _expiry_of(found), found.reasons, amendment, vouchers)
+        return Examined(findings, name, lot, _expiry_of(found), reasons, amendment, vouchers)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
         """Returns a code for what the person who scanned `label` should do next. If checking the
@@ -142,8 +155,6 @@ class Examiner:
         if finding.scanner is not None:
             return "check_scanner"
         is_ours = finding.organization == self.organization
-        if finding.code == "in_transit":
-            return "receive" if is_ours else "ask_supplier"
         # A pack that was dispensed or destroyed elsewhere cannot be here, unless it is a copy.
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
@@ -168,14 +179,15 @@ class Examiner:
             return Examined((Finding("no_lot", message),), name)
         origin = origin_at(base, name, self.organization)
         reasons = tuple(class_reasons(base, name, lot, self.now_ms, self.organization, origin))
-        holds = holds_of_class(base, name, self.now_ms, origin, self.organization)
-        findings = (
-            *_expiry_findings(label, lot),
-            *(_hold_finding(hold, reasons) for hold in holds),
-            *self._stock_findings(name),
-        )
+        problems = _hold_findings(reasons)
+        if self._has_only_packs(name, lot):
+            # The label lacks the serial number, by which a held or copied pack is recognized.
+            message = "packs of this lot have serial numbers: scan the full barcode"
+            problems.append(Finding("no_serial", message))
+        else:
+            problems = self._ledger_findings(name, problems)
         return Examined(
-            findings,
+            (*_expiry_findings(label, lot), *problems),
             name,
             label.identifier.lot or None,
             lot.expires_ms,
@@ -184,24 +196,34 @@ class Examiner:
             items.vouchers(base, name),
         )
 
-    def _stock_findings(self, lot: str) -> Iterator[Finding]:
+    def _has_only_packs(self, name: str, lot: LotEntry) -> bool:
         ours = [
             each
-            for each in stocks(self.state, lot, self.now_ms)
-            if (each.place.member, each.place.state) == (self.organization, IN_HAND)
+            for each in inventory_of(self.state, name)
+            if self.organization == (each.receiver or each.member)
         ]
-        free = sum(millionths(each.amount) for each in ours if each.amount is not None)
-        free -= sum(millionths(each.held) for each in ours if each.held is not None)
-        blocked = BLOCKED.get(decoded(self.state), self.organization, lot) or NOTHING_BLOCKED
-        if free > blocked.count:
-            return
-        if any(each.amount is not None for each in ours):
-            yield _hold_finding("quarantined", ())
-        elif any(each.pieces for each in ours):
-            message = "packs of this lot have serial numbers: scan the full barcode"
-            yield Finding("no_serial", message)
-        else:
-            yield Finding("not_custodian", "you have no stock of this lot")
+        return all(each.amount is None for each in ours) if ours else lot.amount is None
+
+    def _ledger_findings(self, name: str, problems: Iterable[Finding]) -> list[Finding]:
+        """Returns no findings exactly if the ledger would accept a dispensing of `name`. Its rule
+        stops at the first problem, so a rejection is explained with all known `problems`."""
+        codes = dispensing_rejections(self.state, self.organization, name, self.now_ms)
+        findings = {each.code: each for each in problems} if codes else {}
+        for code in codes:
+            if finding := _FINDINGS.get(code):
+                findings.setdefault(finding.code, finding)
+            elif not findings:
+                findings["rejected"] = Finding("rejected", " ".join(REJECTIONS[code]))
+        return list(findings.values())
+
+    def _reasons_inside(self, found: ItemSummary) -> Iterator[Reason]:
+        """Yields the reasons for holds on the lots inside a kit or case."""
+        base, member = decoded(self.state), found.custody.custodian
+        for content in () if found.container is None else found.container.contents:
+            name = content.item_class
+            if lot := items.lot(base, name):
+                origin = origin_of(found.custody.entry) or origin_at(base, name, member)
+                yield from class_reasons(base, name, lot, self.now_ms, member, origin)
 
     def _unknown(self, label: Scanned) -> Finding:
         """Returns the finding for a pack that the ledger does not know.
@@ -223,26 +245,24 @@ class Examiner:
                 return Finding("unknown", message, scanner="separator")
         return Finding("unknown", f"{message}: its manufacturer has not commissioned it")
 
-    def _findings(self, label: Scanned, found: ItemSummary) -> Iterator[Finding]:
-        custody = found.custody
+    def _label_findings(self, label: Scanned, found: ItemSummary) -> Iterator[Finding]:
         if label.lot is not None and label.lot != _lot_of(found):
             yield self._wrong_lot(label.lot, _lot_of(found))
         yield from _expiry_findings(label, found.lot)
-        # Goods without a GTIN, such as an infusion bag mixed by a pharmacy, also have a lot.
-        if found.product is None and not custody.entry.lot:
-            yield Finding("no_pack", "the code is for a container or an asset, not a pack")
+
+    def _problems(self, found: ItemSummary, reasons: Sequence[Reason]) -> Iterator[Finding]:
+        """Describes a rejected pack's status, holds and custody, where they are unusual."""
+        custody = found.custody
         if custody.status != "active":
             yield self._ended(custody.status, found)
-        for hold in found.holds:
-            yield _hold_finding(hold, found.reasons)
+        yield from _hold_findings(reasons, set(reasons) - set(found.reasons))
         if found.shipment is not None:
-            message = "the pack is in transit and has not been received"
-            yield Finding("in_transit", message, found.shipment[1].receiver)
+            receiver = found.shipment[1].receiver
+            if receiver != self.organization:
+                yield Finding("in_transit", f"the pack is in transit to {receiver}", receiver)
         elif custody.custodian != self.organization:
             message = f"the pack is in the custody of {custody.custodian}, not in yours"
             yield Finding("not_custodian", message, custody.custodian)
-        if custody.containers:
-            yield Finding("packed", f"the pack is still packed in {custody.containers[0]}")
 
     def _wrong_lot(self, on_label: str, lot: str) -> Finding:
         message = f"the lot on the label is wrong; according to the ledger it is {lot or '-'}"
@@ -280,11 +300,17 @@ def _expiry_findings(label: Scanned, lot: LotEntry | None) -> Iterator[Finding]:
         yield Finding("expiry_differs", message + format_expiry(expires_ms))
 
 
-def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
-    """Describes a quality hold as a problem with the scanned pack, using those of `reasons` that
-    apply to `hold` and naming any recalled lots that the goods were made from."""
+def _hold_findings(reasons: Sequence[Reason], inside: Container[Reason] = ()) -> list[Finding]:
+    """Describes the holds that `reasons` explain, most serious first. The reasons that are also in
+    `inside` concern the contents of the scanned goods."""
+    by_hold = {hold: [each for each in reasons if each.hold == hold] for hold in ORDER}
+    return [_hold_finding(hold, own, inside) for hold, own in by_hold.items() if own]
+
+
+def _hold_finding(hold: Hold, own: Sequence[Reason], inside: Container[Reason]) -> Finding:
     message = HOLDS[hold]
-    own = [each for each in reasons if each.hold == hold]
+    if contents := dict.fromkeys(each.subject for each in own if each in inside):
+        message += f": they contain {', '.join(contents)}"
     if sources := dict.fromkeys(each.source for each in own if each.source):
         message += f": they were made from {', '.join(sources)}"
     given = [f"{each.reason}, according to {each.organization}" for each in own if each.reason]

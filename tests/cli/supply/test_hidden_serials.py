@@ -69,7 +69,7 @@ def test_pack_is_tracked_without_its_serial_number_on_the_chain(cli: SupplyComma
     assert [each["differs"] for each in documents[1:]] == [[], []]
     assert all(each["unverifiable"] == [] for each in documents[1:])
     checked = cli.run("supply", "verify", pack, "--as", "wholesaler", "--json").document
-    assert (checked["item"], checked["dispensable"]) == (pack, True)
+    assert (checked["item"], checked["next_step"]["code"]) == (pack, "pass_on")
     kept = everything_on_the_chain(cli)
     assert serial.encode() not in kept
     assert f"01/{HIDDEN}/21".encode() in kept, "otherwise the check above proves nothing"

@@ -34,7 +34,7 @@ def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyComman
     )
     assert [each.get("exported") for each in done["events"]] == [None, None, True]
     for command in ("verify", "locate", "trace"):
-        shown = cli.output("supply", command, kept, "--as", "wholesaler")
+        shown = cli.run("supply", command, kept, "--as", "wholesaler").out
         assert "vouched for by wholesaler" in shown
     traced = cli.ok("supply", "trace", sold, "--documents", "--as", "wholesaler")
     assert [each["document"]["differs"] for each in traced["trace"]["legs"][0]["steps"]] == [[]] * 6

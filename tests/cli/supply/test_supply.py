@@ -202,11 +202,14 @@ def test_verify_reports_fields_that_were_not_compared(cli: SupplyCommands) -> No
     assert "not compared" not in cli.output("supply", "verify", barcode(pack), "--as", "hospital-a")
 
 
-def test_case_cannot_be_dispensed(cli: SupplyCommands) -> None:
-    packs, case = cli.delivered(), cli.unit("hospital-a")
-    cli.capture("hospital-a", events.packing("hospital-a", case, packs, AT_MS))
-    ran = cli.run("supply", "verify", case, "--as", "hospital-a", "--json")
-    assert (ran.code, ran.document["findings"][0]["code"]) == (1, "no_pack")
+def test_verify_rejects_a_kit_whose_contents_are_on_hold(cli: SupplyCommands) -> None:
+    kit, pack = cli.delivered(2)
+    cli.capture("hospital-a", events.packing("hospital-a", kit, [pack], AT_MS))
+    for name in (kit, pack):
+        assert cli.ok("supply", "verify", name, "--as", "hospital-a")["dispensable"]
+    cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "hospital-a")
+    ran = cli.run("supply", "verify", kit, "--as", "hospital-a", "--json")
+    assert (ran.code, ran.document["next_step"]["code"]) == (1, "check_contents")
 
 
 def test_dates_and_amounts_are_formatted_like_labels(cli: SupplyCommands) -> None:
@@ -233,13 +236,10 @@ def test_verify_explains_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -
     given = events.dispensing("hospital-a", [pack], AT_MS)
     cli.capture("hospital-a", given, more=("--patient", "x"))
     assert codes(pack) == ["dispensed"]
-    (boxed,), case = cli.delivered(), cli.unit("hospital-a")
-    cli.capture("hospital-a", events.packing("hospital-a", case, [boxed], AT_MS))
-    assert codes(boxed) == ["packed"]
     (sent,) = cli.commission()
     cli.capture("manufacturer", events.shipping("manufacturer", [sent], "hospital-a", AT_MS))
-    assert codes(sent) == ["in_transit"]
-    reply = cli.run("supply", "verify", sent, "--as", "hospital-a")
+    assert codes(sent, "hospital-b") == ["in_transit"]
+    reply = cli.run("supply", "verify", sent, "--as", "hospital-b")
     assert (reply.code, "must NOT be dispensed" in reply.out) == (1, True)
 
 
@@ -257,7 +257,7 @@ def test_verify_gives_the_most_urgent_next_step(cli: SupplyCommands) -> None:
     assert (step(given), step(given, "hospital-b")) == ("check_records", "report")
     (sent,) = cli.commission()
     cli.capture("manufacturer", events.shipping("manufacturer", [sent], "hospital-a", AT_MS))
-    assert (step(sent), step(sent, "hospital-b")) == ("receive", "ask_supplier")
+    assert (step(sent), step(sent, "hospital-b")) == ("compare_label", "ask_supplier")
     missed = {"bizStep": "stock_taking", "disposition": "stolen"}
     cli.capture("hospital-a", events.receiving("hospital-a", [stolen], AT_MS) | missed)
     assert step(stolen, "hospital-b") == "report"
@@ -286,7 +286,7 @@ def test_verify_explains_how_the_label_differs(
 ) -> None:
     (pack,) = cli.commission(1, lot)
     reply = cli.run("supply", "verify", barcode(pack, lot=label), "--as", "manufacturer").out
-    assert ("may be dispensed" in reply) if words is None else (words in reply), reply
+    assert ("lot_differs" not in reply) if words is None else (words in reply), reply
 
 
 def test_verify_detects_a_missing_separator_after_the_serial_number(cli: SupplyCommands) -> None:
@@ -329,7 +329,7 @@ def test_verify_handles_goods_without_serial_numbers(cli: SupplyCommands) -> Non
     made = events.making("manufacturer", lot, "9", "", EXPIRY, AT_MS)
     sent = events.shipping_of_amount("manufacturer", lot, "9", "", "hospital-a", AT_MS)
     cli.capture("manufacturer", made, sent)
-    assert codes(label) == ["not_custodian"]
+    assert codes(label) == []
     cli.capture("hospital-a", sent | events.receiving("hospital-a", [], AT_MS))
     assert codes(label) == []
     assert codes(f"(01){PRODUCT}(17)310629(10)BAGS") == ["expiry_differs"]
@@ -423,7 +423,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
 def test_recall_author_decides_about_derived_lots(
     cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch, answer: str, option: str | None, code: int
 ) -> None:
-    """`code` is the exit code of `supply verify` for a pack made from the recalled substance."""
+    """`code` is 1 if `supply verify` finds the recall on a pack made from the substance."""
     run = cli.unit()[-6:]
     bulk, made = f"01/{PRODUCT}/10/B{run}", f"01/{PRODUCT}/10/M{run}"
     (pack,) = cli.fresh(1)
@@ -453,7 +453,7 @@ def test_recall_author_decides_about_derived_lots(
     assert (made in opened.err) == (option != "--no-outcomes"), "the preview lists derived lots"
     recall = opened.out.split()[1]
     checked = cli.run("supply", "verify", pack, "--as", "manufacturer")
-    assert checked.code == code
+    assert checked.out.count("(recalled)") == code
     assert (
         f"the goods are recalled: they were made from {bulk} (recalled)" in checked.out
     ) == bool(code)

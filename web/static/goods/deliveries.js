@@ -14,7 +14,7 @@ import { amountOf, goodsName, quantityText, stockText, unitName } from "./wordin
 /** @import {Tick} from "./receipt.js" */
 
 /** The findings that are normal for goods that have not been received. */
-const EXPECTED = ["in_transit", "packed", "no_pack", "not_custodian", "no_serial"];
+const EXPECTED = ["in_transit", "not_dispenser", "not_custodian", "no_serial"];
 
 /** Ticks with the same key are about the same goods. @param {Tick} tick */
 const keyOf = (tick) => (tick.unit === undefined ? tick.name : `${tick.name} ${tick.damaged}`);

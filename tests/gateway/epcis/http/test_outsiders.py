@@ -307,6 +307,5 @@ async def test_a_copied_intake_is_recorded_as_a_claim(market: Market) -> None:
     receipt = events.receiving("hospital-b", [PALLET], AT_MS + 3)
     assert await rejection_code(market, b, receipt) == "supply.contested"
     for client, is_approved in ((b, False), (market.third, True)):
-        assert (await get(client, "/v1/supply/verdict", code=PACKS[0]))[
-            "dispensable"
-        ] == is_approved
+        verdict = await get(client, "/v1/supply/verdict", code=PACKS[0])
+        assert all(it["code"] == "not_dispenser" for it in verdict["findings"]) == is_approved
