@@ -169,6 +169,7 @@ def open_plugin(
                     "parties" if config.gateway_epcis_visibility == "parties" else "consortium",
                     config.gateway_parties_file,
                     config.gateway_dscsa_statement,
+                    config.gateway_epcis_grace_s * 1_000,
                 ),
                 patient_webhook=config.gateway_patient_webhook,
                 oidc=_oidc(config),

@@ -26,6 +26,7 @@ from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
 from client.epcis.planning import (
+    BEHIND,
     EVENT_LIST,
     CaptureOptions,
     CaptureTooLarge,
@@ -50,6 +51,8 @@ from ledger.schema.goods import EVENT_NUMBER, PARTY, EventContent, EventEntry, S
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
+from ledger.supply.naming import subjects_at
+from ledger.supply.queries.evidence import EARLY
 
 T = TypeVar("T")
 Readers = tuple[str, ...]
@@ -133,14 +136,23 @@ class Ledger(Protocol):
 
 class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, like `Rejected`
     """Events were not captured because of `error`. If it concerns one `event`, its field is a path
-    within that event. `recorded` says that substitute events were captured instead."""
+    within that event. `recorded` says that substitute events were captured instead. `goods` is the
+    item or lot that the ledger objected to, if any."""
 
-    def __init__(self, error: MedlockError, event: PlannedEvent | None = None) -> None:
+    def __init__(
+        self, error: MedlockError, event: PlannedEvent | None = None, goods: str = ""
+    ) -> None:
         self.kind = error.kind
         super().__init__(error.code, error.cause, error.fix, error.field)
         self.error = error
         self.event = event
+        self.goods = goods
         self.recorded = False
+
+    @property
+    def is_early(self) -> bool:
+        """Whether the event should be sent again later. The rejection was not published."""
+        return self.event is not None and self.event.may_wait and self.code in {*EARLY, BEHIND}
 
 
 @dataclass(slots=True)
@@ -240,6 +252,32 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
     return outcome
 
 
+def tentative(events: Sequence[PlannedEvent]) -> list[PlannedEvent]:
+    """Returns `events` in a form that is not published as evidence if it arrives too early. An
+    intake brings its own history, so it has nothing to wait for."""
+    is_intake = events[0].record is not None
+    return [structs.replace(each, may_wait=each.binding and not is_intake) for each in events]
+
+
+async def is_captured(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:
+    """Returns whether all of `events` are on the chain."""
+    try:
+        for each in events:
+            if await _missing(ledger, await _prepare(ledger, [each])):
+                return False
+    except CaptureFailed:  # A different event may have the same ID.
+        return False
+    return True
+
+
+async def postpone(ledger: Ledger, events: Sequence[PlannedEvent], item: str) -> Outcome:
+    """Commits only the substitutes for `events`, which must follow a waiting event about `item`."""
+    error = InvalidMessage(BEHIND, "", "an earlier event about the same goods is waiting")
+    failure = CaptureFailed(error, events[0], item)
+    failure.recorded = await _substitute(ledger, events, BEHIND)
+    return Outcome(failure=failure)
+
+
 async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> bool:
     """Commits substitutes for `events`, which were rejected with `code`, so that a recall still
     finds their goods. Returns whether any substitute is on the chain."""
@@ -247,10 +285,8 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
     for event in events:
         parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
         options = await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
-        with suppress(CaptureFailed):  # A different event may have the same ID.
-            may_exist = options and event.binding
-            if may_exist and not await _missing(ledger, await _prepare(ledger, [event])):
-                continue
+        if options and event.binding and await is_captured(ledger, [event]):
+            continue
         for substitute in options:
             with suppress(CaptureFailed):  # The caller reports the original failure.
                 await _commit(ledger, [substitute])
@@ -430,7 +466,9 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
         if found is None or int(found[1]) not in actions:
             raise CaptureFailed(error) from None
         error.field = error.field[found.end() :]
-        raise CaptureFailed(error, actions[int(found[1])].event) from None
+        blamed = pending[list(actions).index(int(found[1]))]
+        goods = subjects_at(await ledger.in_thread(blamed.action), error.field)
+        raise CaptureFailed(error, blamed.planned, *goods) from None
     for each, captured in zip(pending, actions.values(), strict=True):
         await _check_applied(ledger, captured)
         each.captured = captured

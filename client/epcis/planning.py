@@ -47,6 +47,8 @@ _AMOUNT_LISTS: Final = (
     "inputQuantityList",
     "outputQuantityList",
 )
+BEHIND: Final = "capture.behind"
+"""The code for an event that was not tried, because an earlier one about its goods is waiting."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
 _ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY)
 """The prefixes of the error codes that concern an event's content, not its sender's permissions."""
@@ -112,6 +114,7 @@ class PlannedEvent(Redacted, frozen=True):
     record: RecordId | None = None
     due_ms: Milliseconds | None = None
     place: str = ""
+    may_wait: bool = False
 
     @property
     def label(self) -> str:
@@ -145,7 +148,13 @@ class PlannedEvent(Redacted, frozen=True):
         action = capture_of(
             event, named, content, parties, binding=self.binding, tag=tag, hidden=hidden
         )
-        return replace(action, vouched=self.vouched, labels=self.labels, due_ms=self.due_ms)
+        return replace(
+            action,
+            vouched=self.vouched,
+            labels=self.labels,
+            due_ms=self.due_ms,
+            may_wait=self.may_wait,
+        )
 
 
 def plan(
@@ -231,7 +240,7 @@ def recordings(
         is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
         is_report = event.binding and parsed.error_declaration is None
         is_report = is_report and (is_measured or is_adverse(parsed))
-        is_detail = code in _ABOUT_ONE_ITEM or code == _MISDATED
+        is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND}
         return (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     if parsed.error_declaration is not None and code != "supply.unknown_event":
         return ()  # The event that this error declaration corrects is not a recording.

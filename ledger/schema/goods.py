@@ -175,7 +175,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
 
     A `vouched` event reports goods delivered or returned by a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
-    `due_ms` says when a shipment should arrive, instead of the consortium's default.
+    `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
+    `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -205,6 +206,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     vouched: bool = False
     labels: Annotated[tuple[ProductLabel, ...], Meta(max_length=QUANTITIES_MAX)] = ()
     due_ms: Milliseconds | None = None
+    may_wait: bool = False
 
     @property
     def declares_error(self) -> bool:

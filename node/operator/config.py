@@ -492,6 +492,14 @@ class NodeConfig:
             "who can decrypt captured EPCIS events, unless the client chooses",
         ),
     ] = "consortium"
+    gateway_epcis_grace_s: Annotated[
+        int,
+        Setting(
+            "gateway.epcis_grace_s",
+            _integer(0, 7 * 86_400),
+            "seconds that an EPCIS event may wait for an earlier one before it is rejected",
+        ),
+    ] = 86_400
     gateway_epcis_hosts: Annotated[
         tuple[str, ...],
         Setting("gateway.epcis_hosts", _hosts, "the hosts to which subscriptions may send events"),

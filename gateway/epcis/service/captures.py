@@ -2,13 +2,16 @@
 
 A job's events are stored encrypted until they are committed or rejected. Captures are idempotent:
 an event that is already on the chain with the same ID and content counts as captured. Each caller's
-jobs run sequentially, in the order in which they were accepted.
+jobs run sequentially, in the order in which they were accepted. Events that lack a predecessor
+stay in their job and are tried again until the grace period ends (ADR 0075).
 """
 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from hashlib import sha256
+from itertools import count
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
@@ -19,10 +22,14 @@ from client.epcis.capture import (
     capture_events,
     check_limits,
     event_too_large,
+    is_captured,
+    postpone,
     read_document,
+    tentative,
 )
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.planning import (
+    BEHIND,
     EVENT_LIST,
     CaptureOptions,
     CaptureTooLarge,
@@ -31,6 +38,7 @@ from client.epcis.planning import (
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
 from gateway.core.seeds import Seeds
+from gateway.core.turns import Claims
 from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import to_problem
 from gateway.epcis.service.events import Events
@@ -41,8 +49,10 @@ from gateway.epcis.service.jobs import (
     Job,
     JobError,
     JobStore,
+    Wait,
 )
 from gateway.epcis.service.local_ledger import LocalLedger
+from gateway.epcis.service.waiting import Batch, Progress, WaitingEvents, declared_in, fingerprint
 from ledger import queries
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
@@ -57,13 +67,15 @@ JOB_BYTES_MIN: Final = 1 << 20
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
+_PAUSE_S_PER_BATCH: Final = 0.001
+"""Lengthens the pause between two looks at the waiting events, which limits their share of CPU."""
 
 
 class Captures:
     """The gateway's EPCIS capture service. Runs in the event loop."""
 
     def __init__(
-        self, chain: Chain, ledger: LocalLedger, events: Events, storage: JobStore
+        self, chain: Chain, ledger: LocalLedger, events: Events, storage: JobStore, grace_ms: int
     ) -> None:
         self._chain = chain
         self._ledger = ledger
@@ -74,29 +86,49 @@ class Captures:
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
         self._quota = FairBudget(RUNNING_BYTES_MAX)
         """The memory that each caller's unfinished capture jobs may use."""
+        self.grace_ms = grace_ms
+        self.waiting = WaitingEvents()
+        self._has_waiting = asyncio.Event()
+        self._claims = Claims()
+        self._numbers = count()
 
-    def resume(self, unfinished: Sequence[Job]) -> None:
+    async def resume(self, unfinished: Sequence[Job]) -> None:
         """Queues the capture jobs that were unfinished at the last shutdown."""
         for job in unfinished:
+            if job.waits:
+                progress = Progress(job, is_tried=True)
+                for events, wait in zip(job.batches, job.waits, strict=True):
+                    self.waiting.put(await self._batch(progress, events), wait)
+                continue
             self._quota.take((job.caller,), _size(job))
             self._queue.put_nowait(job)
 
-    async def capture(self, raw: bytes, options: CaptureOptions) -> tuple[ResultEvent, bool]:
+    async def capture(
+        self, caller: bytes, raw: bytes, options: CaptureOptions
+    ) -> tuple[ResultEvent, bool] | Job:
         """Captures the single event in `raw`. Returns the committed event, and whether it ships
-        goods out of the consortium.
+        goods out of the consortium. If the event has to wait, returns the job that keeps it.
 
         Raises `InvalidDocument`, `CaptureTooLarge`, `CaptureFailed`, `NoQuorum` or `Busy`.
         """
+        term = queries.term_of(self._chain.state, caller)
         event, *others = await read_document(self._ledger, raw, options)
         if any(each.index != event.index for each in others):
             raise InvalidDocument((Fault("epcis.one_event", "", "expected exactly one event"),))
         if others:
             cause = "the event has too many items; use POST /capture, which splits it"
             raise event_too_large(event, cause)
-        outcome = await self._attempt([event])
+        progress = Progress(self._new_job(caller, term, "rollback", (event,)))
+        if earlier := await self._resent(progress.job):
+            return earlier
+        batch = await self._batch(progress, [event])
+        async with self._claims.claimed(batch.names):
+            outcome = await self._try(batch)
+            if batch.is_waiting:
+                return await self._keep(batch)
         if outcome.failure is not None:
             raise outcome.failure
-        key = outcome.captured[0].key
+        event, key, _ = outcome.captured[0]
         ours = (self._chain.member, key, event.binding)
         for each in await self._events.existing(event.id, [key]):
             if (each.entry.organization, each.entry.event, each.entry.binding) == ours:
@@ -106,6 +138,17 @@ class Captures:
             "the event was captured and need not be resent, but this node cannot read it yet; "
             "query for it shortly",
         )
+
+    async def _keep(self, batch: Batch) -> Job:
+        """Stores the job of a single event that has started to wait."""
+        job = batch.progress.snapshot(self._chain.clock.wall_ms())
+        try:
+            await self._chain.in_thread(lambda: self._storage.add(job))
+        except BaseException:
+            self.waiting.discard(batch)
+            raise
+        batch.progress.is_tried = True
+        return job
 
     async def _attempt(self, events: Sequence[PlannedEvent]) -> Outcome:
         with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
@@ -124,17 +167,9 @@ class Captures:
             raise CaptureTooLarge("epcis.too_many_events", cause, "send fewer events", EVENT_LIST)
         if behaviour == "rollback":
             await check_limits(self._ledger, events)
-        job = Job(
-            self._chain.random(JOB_ID_BYTES),
-            caller,
-            self._chain.clock.wall_ms(),
-            None,
-            behaviour,
-            events,
-            0,
-            (),
-            term=term,
-        )
+        job = self._new_job(caller, term, behaviour, events)
+        if earlier := await self._resent(job):
+            return earlier
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
@@ -146,50 +181,188 @@ class Captures:
         self._queue.put_nowait(job)
         return job
 
+    def _new_job(
+        self, caller: bytes, term: int, behaviour: Behaviour, events: tuple[PlannedEvent, ...]
+    ) -> Job:
+        digest = sha256(caller + f"{term} {behaviour} {events[0].binding}".encode())
+        for each in events:
+            digest.update(b"".join((each.document, *each.tags[-1:])))
+        name, now_ms = self._chain.random(JOB_ID_BYTES), self._chain.clock.wall_ms()
+        return Job(
+            name, caller, now_ms, None, behaviour, events, 0, (), term=term, digest=digest.digest()
+        )
+
+    async def _resent(self, job: Job) -> Job | None:
+        """Returns the waiting job that `job` repeats, unless that job can now finish or has
+        rejected events, which deserve another attempt."""
+        for progress in {it.progress for each in job.to_do for it in self.waiting.with_id(each.id)}:
+            if progress.job.digest == job.digest and progress.is_tried:
+                await self.retry(list(progress.waiting))
+                if progress.waiting and not progress.job.errors:
+                    return progress.snapshot(job.created_ms)
+        return None
+
     def usage(self) -> Usage:
         return self._quota.usage("capture jobs", Producer.CALLERS)
 
     async def run(self) -> None:
         """Runs capture jobs until canceled. An interrupted job resumes at the next start."""
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch(), name="waiting events")
             while True:
                 job = await self._queue.get()
                 tasks.create_task(self._run_job(job), name="capture job")
 
     async def _run_job(self, job: Job) -> None:
+        progress = Progress(job)
         async with self._caller_locks.setdefault(job.caller, asyncio.Lock()):
-            try:
-                captured, errors, record = await self._capture_job(job)
-            except Exception as error:  # noqa: BLE001 - one job that fails does not end the node
-                kind = type(error).__name__
-                _LOG.error("a capture job failed with an unexpected error: %s", kind)
-                captured, errors, record = [], [_UNEXPECTED], None
-            done = job.finished(self._chain.clock.wall_ms(), len(captured), tuple(errors))
-            done = replace(done, exported=sum(each.is_export for each in captured), record=record)
-            await run_with_retries(self._chain, lambda: self._storage.put(done))
+            for events in job.batches:
+                batch = await self._batch(progress, events)
+                await _with_retries(partial(self._advance, batch))
+            progress.is_tried = True
+            progress.job = replace(progress.job, to_do=())
+            await self._save(progress)
             self._quota.give_back((job.caller,), _size(job))
 
-    async def _capture_job(
-        self, job: Job
-    ) -> tuple[list[PlannedEvent], list[JobError], bytes | None]:
-        """Commits a job's events. Returns the captured events, errors for the others, and the
-        record that keeps the file of an intake."""
+    async def _batch(self, progress: Progress, events: Sequence[PlannedEvent]) -> Batch:
+        return await self._chain.in_thread(partial(Batch, progress, events, next(self._numbers)))
 
-        async def attempt(events: Sequence[PlannedEvent]) -> Outcome | None:
-            is_active = queries.is_active(self._chain.state, job.caller, job.term)
-            return await self._attempt(events) if is_active else None
+    async def _save(self, progress: Progress) -> None:
+        async with progress.saving:
+            # Until all of a job's events have been tried, a restart needs all of them.
+            if progress.is_tried and progress.has_changed:
+                progress.has_changed = False
+                job = progress.snapshot(self._chain.clock.wall_ms())
+                await run_with_retries(self._chain, lambda: self._storage.put(job))
 
-        captured, errors, record = [], [], None
-        for events in [job.to_do] if job.behaviour == "rollback" else [(it,) for it in job.to_do]:
-            outcome = await _with_retries(partial(attempt, events))
-            if outcome is None:
-                errors.append(_BLOCKED)
-                break
-            captured += [each.event for each in outcome.captured]
-            record = outcome.record
-            if outcome.failure is not None:
-                errors.append(_error_of(outcome.failure, events))
-        return captured, errors, record
+    async def _watch(self) -> None:
+        while True:
+            self._has_waiting.clear()
+            batches, now_s = self.waiting.in_order(), self._chain.clock.monotonic_s()
+            if not batches:
+                await self._has_waiting.wait()
+            ready = [it for it in batches if it.not_before_s <= now_s or self._is_overdue(it)]
+            await _with_retries(partial(self.retry, ready))
+            await asyncio.sleep(RETRY_S_MIN + _PAUSE_S_PER_BATCH * len(batches))
+
+    async def retry(self, batches: Sequence[Batch]) -> None:
+        """Tries those of the waiting `batches` again whose outcome may have changed. Raises
+        `NoQuorum` or `Busy`."""
+        for batch in batches:
+            if batch.progress.is_tried:
+                await self._advance(batch)
+                if not batch.progress.waiting:
+                    await self._save(batch.progress)
+            await asyncio.sleep(0)
+        for progress in {each.progress for each in batches}:
+            await self._save(progress)
+
+    async def _advance(self, batch: Batch) -> None:
+        """Tries a job's `batch`, unless that is pointless, and adds the result to the job."""
+        progress, error = batch.progress, None
+        async with self._claims.claimed(batch.names):
+            if progress.is_tried and not batch.is_waiting:
+                return
+            try:
+                if not queries.is_active(self._chain.state, progress.job.caller, progress.job.term):
+                    error = _BLOCKED
+                elif batch.is_waiting and not await self._is_due(batch):
+                    return
+                else:
+                    await self._try(batch)
+            except (NoQuorum, Busy):
+                batch.seen, batch.height = None, -1
+                raise
+            except Exception as unexpected:  # noqa: BLE001 - one job that fails does not end the node
+                kind = type(unexpected).__name__
+                _LOG.error("a capture job failed with an unexpected error: %s", kind)
+                error = _UNEXPECTED
+            if error is not None:
+                self.waiting.discard(batch)
+                progress.job = progress.job.with_error(error)
+
+    def _is_overdue(self, batch: Batch) -> bool:
+        return max(self._chain.clock.wall_ms() - batch.progress.job.created_ms, 0) >= self.grace_ms
+
+    async def _is_due(self, batch: Batch) -> bool:
+        """Returns whether anything has happened that could change the outcome of `batch`."""
+        wait, height = batch.progress.waiting[batch], self._chain.tip().height
+        if self._is_overdue(batch):
+            return True
+        if wait.code == BEHIND:
+            return self.waiting.blocked_item(batch) is None
+        if height == batch.height:
+            return False
+
+        def look() -> int:
+            with self._chain.snapshot() as state:
+                return fingerprint(state, self._chain.member, wait.goods)
+
+        before, batch.seen, batch.height = batch.seen, await self._chain.in_thread(look), height
+        return before != batch.seen
+
+    async def _try(self, batch: Batch) -> Outcome:
+        """Captures `batch`, whose names must be claimed. Afterward, it is either waiting or counted
+        in the results of its job."""
+        await self._withdraw(batch)
+        progress = batch.progress
+        events = batch.events if self._is_overdue(batch) else tentative(batch.events)
+        item = self.waiting.blocked_item(batch) if events[0].may_wait else None
+        if item is None or await is_captured(self._ledger, events):
+            outcome = await self._attempt(events)
+        else:
+            outcome = await postpone(self._ledger, events, item)
+
+        failure = outcome.failure
+        if failure is not None and failure.event is not None and failure.is_early:
+            if self.waiting.has_room(batch):
+                detail = to_problem(failure).cause
+                wait = Wait(
+                    failure.event.index, failure.code, detail, failure.goods, failure.recorded
+                )
+                self.waiting.put(batch, wait)
+                batch.back_off(self._chain.clock.monotonic_s())
+                self._has_waiting.set()
+                return outcome
+            cause = "the event has to wait, but too many of your events are already waiting"
+            outcome.failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), failure.event)
+            outcome.failure.recorded = failure.recorded
+        self.waiting.discard(batch)
+        progress.job = replace(
+            progress.job,
+            captured=progress.job.captured + len(outcome.captured),
+            exported=progress.job.exported + sum(it.event.is_export for it in outcome.captured),
+            record=outcome.record,
+        )
+        if outcome.failure is not None:
+            progress.job = progress.job.with_error(_error_of(outcome.failure, events))
+        return outcome
+
+    async def _withdraw(self, batch: Batch) -> None:
+        """Ends the wait of the events that `batch` declares to be errors. They never took effect,
+        so their declarations become recordings, which reverse any recordings of the events."""
+        for declaration in batch.declarations:
+            recording = replace(declaration, binding=False)
+            for other in self.waiting.with_id(declaration.id):
+                event = await self._chain.in_thread(partial(declared_in, other, declaration))
+                if event is None or event in batch.events:
+                    continue
+                if await is_captured(self._ledger, [event]):
+                    continue
+                batch.events = [recording if it is declaration else it for it in batch.events]
+                if (await self._attempt([recording])).failure is None:
+                    await self._drop(other.progress, event)
+
+    async def _drop(self, progress: Progress, event: PlannedEvent) -> None:
+        """Removes `event` from a waiting job, and lets the job's other events go on."""
+        async with self._claims.claimed([progress]):
+            current = next(it for it in progress.waiting if event in it.events)
+            if rest := [each for each in current.events if each is not event]:
+                wait = replace(progress.waiting[current], index=rest[0].index)
+                self.waiting.put(await self._batch(progress, rest), wait)
+            self.waiting.discard(current)
+            progress.job = progress.job.with_error(replace(_WITHDRAWN, index=event.index))
+        await self._save(progress)
 
 
 async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
@@ -230,6 +403,15 @@ _BLOCKED: Final = JobError(
     "Events not captured",
     "the caller was blocked before the job ended; query the events to see which were captured",
     403,
+    None,
+    "",
+)
+_WITHDRAWN: Final = JobError(
+    "ValidationException",
+    "epcis.withdrawn",
+    "Event withdrawn",
+    "the event was declared an error while it was waiting",
+    409,
     None,
     "",
 )

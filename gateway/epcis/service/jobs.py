@@ -73,12 +73,33 @@ class JobError(Redacted, frozen=True):
         return found
 
 
+class Wait(Redacted, frozen=True):
+    """Why the event at position `index` of the request is waiting: the rejection `code` of its
+    latest attempt, and the item or lot that it concerns (`goods`), which may be empty."""
+
+    index: Unsigned
+    code: str
+    detail: str
+    goods: str
+    recorded: bool
+
+    def document(self) -> dict[str, Value]:
+        return {
+            "eventIndex": Number(str(self.index)),
+            "code": self.code,
+            "detail": self.detail,
+            "goods": self.goods,
+            "recorded": self.recorded,
+        }
+
+
 class Job(Redacted, frozen=True):
-    """A background job that captures the events of one request. `to_do` has all of the events until
-    the job ends. Then `captured` counts the committed events, and `exported` those that shipped
+    """A background job that captures the events of one request. `to_do` has those that are untried
+    or waiting. `captured` counts the committed events, and `exported` those that shipped
     goods out of the consortium. If the events came in a file from a supplier outside the
     consortium, `record` is the ID of the record that stores the file. The job stops if the `term`
-    of its `caller` ends."""
+    of its `caller` ends. Once all events have been tried, `waits` has one entry for each of the
+    remaining `batches`. `digest` identifies the request, so that a repeat is recognized."""
 
     id: JobId
     caller: PrincipalId
@@ -91,6 +112,8 @@ class Job(Redacted, frozen=True):
     exported: Unsigned = 0
     record: RecordId | None = None
     term: Unsigned = 0
+    waits: Annotated[tuple[Wait, ...], Meta(max_length=EVENTS_MAX)] = ()
+    digest: Annotated[bytes, Meta(max_length=32)] = b""
 
     @property
     def running(self) -> bool:
@@ -101,9 +124,14 @@ class Job(Redacted, frozen=True):
         """The size in bytes of the job's events and any supplier's file, or 0 once it finishes."""
         return sum(len(each.document) + len(each.file) for each in self.to_do)
 
-    def finished(self, at_ms: int, captured: int, errors: tuple[JobError, ...]) -> "Job":
-        """Returns a copy of the job marked as finished, with the number of events `captured`."""
-        return replace(self, finished_ms=at_ms, to_do=(), captured=captured, errors=errors)
+    @property
+    def batches(self) -> list[tuple[PlannedEvent, ...]]:
+        """The events to do, in the groups that succeed, fail or wait together."""
+        return [self.to_do] if self.behaviour == "rollback" else [(each,) for each in self.to_do]
+
+    def with_error(self, error: JobError) -> "Job":
+        is_repeat = self.errors[-1:] == (error,)
+        return self if is_repeat else replace(self, errors=(*self.errors, error))
 
     def document(self) -> dict[str, Value]:
         """Returns the job's JSON as EPCIS defines it, plus extras such as the count of events."""
@@ -116,6 +144,8 @@ class Job(Redacted, frozen=True):
             "errors": [each.document() for each in self.errors],
             "eventsCaptured": Number(str(self.captured)),
         }
+        if self.waits:
+            found["waiting"] = [each.document() for each in self.waits]
         if self.exported:
             found["eventsExported"] = Number(str(self.exported))
         if self.record is not None:

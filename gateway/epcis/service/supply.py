@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chain.errors import InvalidMessage
+from chain.types import DAY_MS
 from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
@@ -31,7 +32,7 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
 from ledger.schema.goods import EventEntry
-from limits.usage import Usage
+from limits.usage import Producer, Usage
 from node.backend import Busy
 
 QUERIES_NAMESPACE: Final = "queries"
@@ -52,6 +53,8 @@ class EpcisSettings:
     """The JSON file with the trading partners' names and addresses, for shipment files."""
     affirms: bool = False
     """Whether shipment files include the statement of compliance that US law (DSCSA) requires."""
+    grace_ms: int = DAY_MS
+    """How long an event may wait for an earlier one before its rejection is final."""
 
 
 DEFAULTS: Final = EpcisSettings()
@@ -84,7 +87,7 @@ class Supply:
             chain, self.events, self.products, settings.parties_file, settings.affirms
         )
         self.jobs = JobStore(database)
-        self.captures = Captures(chain, ledger, self.events, self.jobs)
+        self.captures = Captures(chain, ledger, self.events, self.jobs, settings.grace_ms)
         self.queries = Queries(chain, EncryptedMap(database, QUERIES_NAMESPACE))
         self.subscriptions = Subscriptions(
             chain,
@@ -107,7 +110,7 @@ class Supply:
             await self.queries.load()
             unfinished = await self._chain.in_thread(self.jobs.running)
             await self.subscriptions.load()
-            self.captures.resume(unfinished)
+            await self.captures.resume(unfinished)
             self._loaded = True
 
     async def run(self) -> None:
@@ -124,6 +127,7 @@ class Supply:
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()
+        yield self.captures.waiting.budget.usage("waiting events", Producer.CALLERS)
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway.epcis` section of the node status."""

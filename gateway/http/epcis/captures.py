@@ -14,7 +14,7 @@ from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
 from gateway.epcis.problem import not_found, to_problem
-from gateway.epcis.service.jobs import JOB_ID_BYTES
+from gateway.epcis.service.jobs import JOB_ID_BYTES, Job
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import DOCUMENT_BYTES_MAX, JSON_TYPES, RequestContext, json_response
 from gateway.http.epcis.lists import per_page
@@ -48,8 +48,12 @@ async def capture(context: RequestContext) -> web.Response:
         if problem.status == 413:
             problem.headers.update(LIMIT_HEADERS)
         raise problem from None
+    return _accepted(context, job)
+
+
+def _accepted(context: RequestContext, job: Job) -> web.Response:
     location = f"{context.base}/capture/{job.id.hex()}"
-    headers = {"Location": location, "GS1-Capture-Error-Behaviour": behaviour, **LIMIT_HEADERS}
+    headers = {"Location": location, "GS1-Capture-Error-Behaviour": job.behaviour, **LIMIT_HEADERS}
     return json_response(context, job.document(), 202, headers)
 
 
@@ -83,10 +87,14 @@ async def job(context: RequestContext) -> web.Response:
 
 
 async def capture_event(context: RequestContext) -> web.Response:
-    """Handles `POST /events` by capturing one event and returning it once it is committed."""
+    """Handles `POST /events` by capturing one event and returning it once it is committed, or its
+    job if it has to wait."""
     options = context.capture_options()
     raw = await _body(context)
-    captured, is_export = await context.supply.captures.capture(raw, options)
+    result = await context.supply.captures.capture(context.caller, raw, options)
+    if isinstance(result, Job):
+        return _accepted(context, result)
+    captured, is_export = result
     location = f"{context.base}/events/{quote(captured.id, safe='')}"
     headers = {"Location": location, "GS1-EPC-Format": "Never_Translates"}
     if is_export:

@@ -207,7 +207,7 @@ _ROUTES: Final = (
         "Capture one event and return it once committed (accepts the headers of /capture)",
         captures.capture_event,
         _CAPTURE,
-        _responses(201, "captured"),
+        _responses(201, "captured") + _responses(202, "the job of an event that is waiting"),
         _DOCUMENT,
     ),
     _route(

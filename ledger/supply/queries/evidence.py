@@ -48,6 +48,22 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
 """Maps each rejection code that suggests counterfeit or misused goods to the kind of alert that it
 raises and the events that it applies to."""
 
+EARLY: Final = (
+    "supply.device_attached",
+    "supply.device_not_attached",
+    "supply.final",  # The goods may have been returned.
+    "supply.in_transit",
+    "supply.not_custodian",
+    "supply.not_empty",
+    "supply.not_enough",
+    "supply.not_in_container",
+    "supply.not_in_transit",
+    "supply.not_receiver",
+    "supply.not_sender",
+    "supply.unknown_item",
+)
+"""The rejections that a true event can get if it arrives before an event that it depends on."""
+
 _PATH: Final = re.compile(r"actions\[(?P<action>[0-9]{1,6})\]\.(?P<field>.+)")
 
 
@@ -66,7 +82,7 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     if path is None or result.code not in EVIDENCE:
         return
     action = actions.get(int(path["action"]))
-    if not isinstance(action, SupplyCapture):
+    if not isinstance(action, SupplyCapture) or (action.may_wait and result.code in EARLY):
         return
     kind, effects = EVIDENCE[result.code]
     # Returns and counts are not deliveries, so nobody announces them.

@@ -309,13 +309,16 @@ def _is_superseded(
     state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
 ) -> bool:
     """Returns True if the record-only (non-binding) event `captured` was also submitted as a
-    state-changing event, which `index` lists under `lot`. A recall then shows only the latter."""
+    state-changing event that is identical, or that `index` lists under `lot`. A recall then shows
+    only the latter."""
     view, member = decoded(state), captured.organization
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
-    if captured.binding or twin is None or index.get(view, lot, member, twin.number) is None:
+    if captured.binding or twin is None or (accepted := event(state, twin.number)) is None:
         return False
-    accepted = event(state, twin.number)
-    return accepted is not None and captured.tag in {accepted.tag, NO_PATIENT}
+    if accepted.facts == captured.facts:
+        return True  # This holds even if its lot was still unknown, or the event has been reversed.
+    is_listed = index.get(view, lot, member, twin.number) is not None
+    return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
 
 
 def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:

@@ -56,7 +56,7 @@ class EpcisClient:
         return await self.request("DELETE", path, **request)
 
     async def capture(self, *events: Any, behaviour: str = "rollback") -> Any:
-        """Captures a document with `events` and returns the finished capture job."""
+        """Captures a document with `events` and returns the job once it has finished or waits."""
         headers = {"GS1-Capture-Error-Behaviour": behaviour}
         reply = await self.post("/capture", document(*events), headers=headers)
         assert reply.status == 202, reply.body
@@ -66,7 +66,8 @@ class EpcisClient:
         async def result() -> Any:
             reply = await self.get(job)
             assert reply.status == 200, reply.body
-            return None if reply.document["running"] else reply.document
+            found = reply.document
+            return None if found["running"] and "waiting" not in found else found
 
         # Polling the gateway's memory first is much cheaper than polling over HTTP.
         captures = self.hospital.gateway.supply.captures
@@ -75,7 +76,7 @@ class EpcisClient:
 
     async def captured(self, *events: Any) -> None:
         job = await self.capture(*events)
-        assert job["success"], job
+        assert (job["success"], job["running"]) == (True, False), job
 
     async def ids(self, query: str) -> list[str]:
         """Returns the eventIDs that a query finds, across all pages."""

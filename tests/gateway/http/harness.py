@@ -18,7 +18,7 @@ from client.builder import Provision, TransactionBuilder
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, load_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
-from gateway.epcis.service.supply import DEFAULTS, EpcisSettings
+from gateway.epcis.service.supply import EpcisSettings
 from gateway.gateway import Gateway, GatewaySettings
 from gateway.plugin import extension_of
 from gateway.signin.oidc.provider import OidcSettings
@@ -45,6 +45,7 @@ from tests.support.waiting import async_until
 
 APP = "https://app.example"
 """The origin of a browser app that the operator allows."""
+NO_WAITING = EpcisSettings(grace_ms=0)
 BASE = "/fhir/R4"
 JSON = {"Content-Type": "application/fhir+json"}
 
@@ -264,7 +265,7 @@ async def served(
     hospitals: Hospitals,
     path: Path,
     *,
-    epcis: EpcisSettings = DEFAULTS,
+    epcis: EpcisSettings = NO_WAITING,
     oidc: OidcSettings | None = None,
     engine: str = "sqlite",
 ) -> AsyncIterator[Harness]:

@@ -21,7 +21,7 @@ def traders() -> Traders:
     return Traders()
 
 
-@pytest.fixture(params=[EpcisSettings()])
+@pytest.fixture(params=[EpcisSettings(grace_ms=0)])
 async def market(
     traders: Traders, tmp_path: Path, request: pytest.FixtureRequest
 ) -> AsyncIterator[Market]:

@@ -58,6 +58,23 @@ class Market:
             assert await events_there.wait_until_settled_past(number - 1) >= number
         assert attended
 
+    async def retried(self) -> None:
+        """Lets all gateways try their waiting events until none of them can make progress."""
+        store, tip = self.harness.solo.store, None
+        while tip != store.tip():
+            tip = store.tip()
+            for each in (self.a, self.b, self.third):
+                captures = each.hospital.gateway.supply.captures
+                await captures.retry(captures.waiting.in_order())
+
+    async def pass_grace_period(self) -> None:
+        """Advances the clock, so that the events which still wait are rejected."""
+        await self.retried()
+        self.harness.clock.now_s += self.b.hospital.gateway.supply.captures.grace_ms / 1_000 + 1
+        for each in (self.a, self.b, self.third):
+            each.hospital.tokens.clear()
+        await self.retried()
+
     def entry(self, number: int) -> Any:
         return EVENT.get(decoded(self.harness.solo.store.state), number)
 

@@ -1,0 +1,189 @@
+"""Keeps track of the events that wait for an earlier event, and of when to try them again.
+
+Everything here is in memory, and is rebuilt from the unfinished capture jobs at startup (ADR 0075).
+"""
+
+import asyncio
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from operator import itemgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from client.epcis.facts import step_of
+from client.epcis.identity import event_identity
+from client.epcis.planning import PlannedEvent
+from gateway.epcis.service.jobs import Job, Wait
+from ledger.schema.goods import CONTAINER, EVENT_COUNT
+from ledger.state import DecodedState, Overlay
+from ledger.supply.custody import custody_of
+from ledger.supply.events.steps import DISPENSING_STEPS
+from ledger.supply.holdings import holdings_of
+from ledger.supply.naming import is_class
+from limits.budget import FairBudget
+
+WAITING_BYTES_MAX: Final = 256 << 20
+"""Memory limit for all waiting events."""
+BATCH_BYTES_MIN: Final = 16 << 10
+"""The least that a batch counts toward `WAITING_BYTES_MAX`, which thereby limits their number."""
+PROMPT_RETRIES: Final = 8
+"""How often a batch is tried again at once. Later retries back off, so that many events which wait
+for the same lot are not all tried again after each delivery."""
+BACKOFF_S_MAX: Final = 600
+_ITEM_BYTES: Final = 400
+_PLACE: Final = itemgetter(0, 1)
+
+
+@dataclass(eq=False, repr=False)
+class Progress:
+    """An unfinished `job` with its results so far, and those of its batches that are `waiting`. It
+    `is_tried` once each of its events has had a first attempt, and `has_changed` until saved."""
+
+    job: Job
+    waiting: dict["Batch", Wait] = field(default_factory=dict)
+    is_tried: bool = False
+    has_changed: bool = False
+    saving: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def snapshot(self, now_ms: int) -> Job:
+        """Returns the job with only its waiting events, or as finished if there are none."""
+        return replace(
+            self.job,
+            to_do=tuple(each for batch in self.waiting for each in batch.events),
+            waits=tuple(self.waiting.values()),
+            finished_ms=None if self.waiting else now_ms,
+        )
+
+
+class Batch:
+    """Events that wait together: a `rollback` document, or one event. `number` is its place in the
+    order of arrival. Creating one parses the events, so do it in a thread."""
+
+    def __init__(self, progress: Progress, events: Sequence[PlannedEvent], number: int) -> None:
+        self.progress = progress
+        self.events = events
+        self.number = number
+        self.items: dict[str, int] = {}
+        """The time of the first event about each item. Amounts add up in any order."""
+        self.given: set[str] = set()
+        self.declarations: list[PlannedEvent] = []
+        self.steps: dict[int, tuple[str, int]] = {}
+        """The business step and the time of each event, by its position in the document."""
+        for planned in events:
+            event = planned.parsed()
+            step = step_of(event.biz_step)
+            self.steps[planned.index] = step, event.event_time_ms
+            if event.error_declaration is not None:
+                self.declarations.append(planned)
+                continue
+            named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
+            for each in filter(None, named):
+                self.items.setdefault(each.text, event.event_time_ms)
+                if planned.tags or step in DISPENSING_STEPS:
+                    self.given.add(each.text)
+        self.order = min(time_ms for _, time_ms in self.steps.values()), number
+        self.names = {*self.items, *(each.id for each in events)}
+        size = sum(len(each.document) for each in events) + _ITEM_BYTES * len(self.items)
+        self.size = max(size, BATCH_BYTES_MIN)
+        self.retries = 0
+        self.not_before_s = 0.0
+        self.seen: int | None = None
+        """The `fingerprint` of the awaited goods before the latest retry."""
+        self.height = -1
+        """The height at which `seen` was last compared with the ledger."""
+
+    @property
+    def is_waiting(self) -> bool:
+        return self in self.progress.waiting
+
+    def back_off(self, now_s: float) -> None:
+        """Counts a retry, and sets the earliest time for the next one."""
+        self.retries += 1
+        self.height = -1  # The batch may now wait for other goods.
+        if self.retries > PROMPT_RETRIES:
+            self.not_before_s = now_s + min(1 << (self.retries - PROMPT_RETRIES), BACKOFF_S_MAX)
+
+
+class WaitingEvents:
+    """The waiting batches of all callers. Use it only in the event loop."""
+
+    def __init__(self) -> None:
+        self.budget = FairBudget(WAITING_BYTES_MAX)
+        self._by_id: dict[str, dict[Batch, None]] = {}
+        self._queues: dict[str, list[tuple[int, int, Batch]]] = {}
+        """The batches that name each item, sorted by event time and arrival."""
+
+    def in_order(self) -> list[Batch]:
+        """Returns all batches by event time."""
+        batches = {each for found in self._by_id.values() for each in found}
+        return sorted(batches, key=lambda each: each.order)
+
+    def has_room(self, batch: Batch) -> bool:
+        return batch.is_waiting or self.budget.available((batch.progress.job.caller,)) >= batch.size
+
+    def put(self, batch: Batch, wait: Wait) -> None:
+        """Adds `batch`, or changes what it waits for."""
+        if not batch.is_waiting:
+            self.budget.take((batch.progress.job.caller,), batch.size)
+            for each in batch.events:
+                self._by_id.setdefault(each.id, {})[batch] = None
+            for item, time_ms in batch.items.items():
+                insort(self._queues.setdefault(item, []), (time_ms, batch.number, batch))
+        batch.progress.has_changed |= batch.progress.waiting.get(batch) != wait
+        batch.progress.waiting[batch] = wait
+
+    def discard(self, batch: Batch) -> None:
+        """Notes that `batch` is done, whether or not it was waiting."""
+        batch.progress.has_changed = True
+        if batch.progress.waiting.pop(batch, None) is None:
+            return
+        self.budget.give_back((batch.progress.job.caller,), batch.size)
+        for event_id in {each.id for each in batch.events}:
+            del self._by_id[event_id][batch]
+            if not self._by_id[event_id]:
+                del self._by_id[event_id]
+        for item, time_ms in batch.items.items():
+            queue = self._queues[item]
+            del queue[bisect_left(queue, (time_ms, batch.number), key=_PLACE)]
+            if not queue:
+                del self._queues[item]
+
+    def with_id(self, event_id: str) -> list[Batch]:
+        return list(self._by_id.get(event_id, ()))
+
+    def blocked_item(self, batch: Batch) -> str | None:
+        """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
+        for item, time_ms in batch.items.items():
+            for first_ms, _, first in self._queues.get(item, [])[:1]:
+                # An event with the same time may be the awaited one, unless both give out the item.
+                is_rival = item in batch.given and item in first.given
+                # Comparing whole batches too keeps two documents from waiting for each other.
+                if (first_ms < time_ms or is_rival) and first.order < batch.order:
+                    return item
+        return None
+
+    def is_given(self, items: Iterable[str]) -> bool:
+        """Returns whether a waiting event dispenses or administers one of `items`."""
+        return any(it in batch.given for it in items for *_, batch in self._queues.get(it, ()))
+
+
+def fingerprint(state: DecodedState, member: str, goods: str) -> int:
+    """Returns a number that changes when an event affects the item `goods`, or `member`'s part of
+    that lot. Without `goods`, it changes with every event. Blocking."""
+    if not goods:
+        return hash(EVENT_COUNT.get(state))
+    if is_class(goods):
+        return hash((goods, *holdings_of(Overlay(state), goods, member)))
+    return hash((goods, custody_of(state, goods), CONTAINER.get(state, goods)))
+
+
+def declared_in(batch: Batch, declaration: PlannedEvent) -> PlannedEvent | None:
+    """Returns the event of `batch` that `declaration` declares to be an error, if any."""
+    wanted = event_identity(declaration.document)._replace(declaration=b"")
+    for each in batch.events:
+        is_candidate = (each.id, each.tags[-1:]) == (declaration.id, declaration.tags[-1:])
+        if is_candidate and event_identity(each.document) == wanted:
+            return each
+    return None

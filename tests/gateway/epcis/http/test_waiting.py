@@ -1,0 +1,135 @@
+"""Tests of events that reach a gateway before the events that they depend on."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gateway.epcis.service.supply import EpcisSettings
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import Reply, document, problem
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+from tests.gateway.http.harness import hospital
+from tests.support.waiting import async_until
+
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
+LOT = names.lot(PRODUCT, "L1")
+ONE, TWO, THREE = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
+DECLARED = {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
+
+
+async def make(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS))
+
+
+async def ship(market: Market, *packs: str) -> None:
+    await market.a.captured(events.shipping("manufacturer", packs, B, AT_MS + 1))
+
+
+def given(*packs: str, after_ms: int = 3) -> dict[str, Any]:
+    return events.dispensing(B, packs, AT_MS + after_ms)
+
+
+async def give(market: Market, patient: str, event: Any, who: str = "service") -> Reply:
+    headers = {"Medlock-Patient": patient}
+    return await market.b.post("/events", document(event), headers=headers, who=who)
+
+
+async def read(market: Market, path: str, **query: str) -> Any:
+    reply = await market.b.get(f"{market.b.hospital.runner.url}/v1/{path}", params=query)
+    assert reply.status == 200, reply.body
+    return reply.document
+
+
+async def published(market: Market) -> list[str]:
+    return [each["code"] for each in (await read(market, "supply/alerts"))["attempts"]]
+
+
+async def errors(market: Market, accepted: Reply) -> list[str]:
+    async def finished() -> Any:
+        found = (await market.b.get(f"/capture/{accepted.document['captureID']}")).document
+        return None if found["running"] else found
+
+    job = await async_until(finished)
+    return [each["code"] for each in job["errors"]]
+
+
+async def test_early_events_take_effect_and_count_once(market: Market) -> None:
+    dispensing = await give(market, "Ann", given(ONE))
+    receiving = await market.b.post("/events", document(events.receiving(B, PACKS, AT_MS + 2)))
+    assert (dispensing.status, receiving.status) == (202, 202)
+    await make(market)
+    await ship(market, *PACKS)
+    await market.retried()
+    assert await errors(market, dispensing) == await errors(market, receiving) == []
+    assert (market.item(ONE).status, market.item(TWO).custodian) == ("dispensed", B)
+    assert await published(market) == []
+
+    recall = await market.recall(LOT)
+    (row,) = await market.patients(recall, ["Ann"])
+    assert (row["patient"], row["dispensing"]["cautions"]) == ("Ann", [])
+    assert (await give(market, "Ann", given(ONE) | DECLARED)).status == 201
+    assert await market.patients(recall, ["Ann"]) == []
+
+
+async def test_resent_event_is_published_once_if_nothing_arrives(market: Market) -> None:
+    await make(market)
+    first, again = [await give(market, "Ann", given(ONE)) for _ in range(2)]
+    assert first.headers["Location"] == again.headers["Location"]
+    (row,) = await market.patients(await market.recall(LOT), ["Ann"])
+    assert (row["patient"], await published(market)) == ("Ann", [])
+    await market.pass_grace_period()
+    assert await published(market) == await errors(market, first) == ["supply.not_custodian"]
+
+
+@pytest.mark.parametrize("after_ms", [3, 4])
+async def test_second_patient_cannot_overtake_across_a_restart(
+    market: Market, tmp_path: Path, after_ms: int
+) -> None:
+    await make(market)
+    await ship(market, ONE)
+    first, harness = await give(market, "Ann", given(ONE, TWO)), market.harness
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        second = await give(market, "Bob", given(ONE, after_ms=after_ms))
+        assert (second.status, market.item(ONE).status) == (202, "active")
+        await ship(market, TWO)
+        await market.pass_grace_period()
+        assert await errors(market, first) == []
+        assert await errors(market, second) == await published(market) == ["supply.final"]
+        rows = await market.patients(await market.recall(LOT), ["Ann", "Bob"])
+        assert sorted(each["patient"] for each in rows) == ["Ann", "Bob"]
+
+
+@pytest.mark.parametrize(("behaviour", "captured"), [("rollback", 0), ("proceed", 1)])
+async def test_only_a_rollback_document_waits_as_a_whole(
+    market: Market, behaviour: str, captured: int
+) -> None:
+    await make(market)
+    await ship(market, ONE)
+    sent = [events.receiving(B, [each], AT_MS + 2) for each in (TWO, ONE)]
+    job = await market.b.capture(*sent, behaviour=behaviour)
+    assert (job["running"], job["eventsCaptured"]) == (True, captured)
+    assert (market.item(ONE).custodian == B) == bool(captured)
+    assert [(each["eventIndex"], each["goods"]) for each in job["waiting"]] == [(0, TWO)]
+    assert await market.b.capture(*sent, behaviour=behaviour) == job
+    await ship(market, TWO)
+    assert await errors(market, await market.b.get(f"/capture/{job['captureID']}")) == []
+    (job,) = (await market.b.get("/capture")).document
+    assert (job["running"], job["success"], job["eventsCaptured"]) == (False, True, 2)
+
+
+async def test_error_declaration_withdraws_a_waiting_event(market: Market) -> None:
+    await make(market)
+    wrong = await give(market, "Ann", given(ONE))
+    assert problem(await give(market, "Bob", given(ONE) | DECLARED))["status"] == 422
+    assert (await give(market, "Ann", given(ONE) | DECLARED)).status == 201
+    assert await errors(market, wrong) == ["epcis.withdrawn"]
+    await ship(market, ONE)
+    await market.pass_grace_period()
+    assert (market.item(ONE).status, await published(market)) == ("active", [])
+    assert await market.patients(await market.recall(LOT), ["Ann"]) == []
