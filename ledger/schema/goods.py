@@ -12,6 +12,7 @@ from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
     EARLIER_DATES_MAX,
+    EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
     MIXED_LOTS_MAX,
     OUTSIDE_MAX,
@@ -568,7 +569,7 @@ class EventEntry(Record, frozen=True):
     dispensed, or took them back into stock, `before` is their previous status. `error` is the
     number of the event that reversed this one or, if `declares_error` is set, of the event that
     this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
-    lot.
+    lot. `excursions` names the first items for which it revealed a temperature excursion.
     """
 
     transaction: Hash
@@ -596,6 +597,7 @@ class EventEntry(Record, frozen=True):
     content: EventContent
     holds_stock: bool = False
     vouched: bool = False
+    excursions: Annotated[tuple[Item, ...], Meta(max_length=EVENT_CONTAINERS_MAX)] = ()
 
 
 class NumberEntry(Record, frozen=True):
@@ -664,8 +666,6 @@ DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
 """Events in which a member dispensed part of a lot to a patient."""
-DISPENSING_COUNT: Final = Table("dispensings/", NumberEntry, terminated("class") + text("member"))
-"""The number of dispensing events for each lot and member."""
 EXPORT: Final = Table(
     "export/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -680,13 +680,8 @@ CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"
 """Open claims. A claim's ID is the hash of its event's content."""
 CLAIMED: Final = Table("claimed/", ClaimedEntry, terminated("member") + text("item or class"))
 """The claim in which a member named an item or lot."""
-TAKEN_IN: Final = Table("taken-in/", Vouch, terminated("exporter") + uint64("time") + text("class"))
-"""Goods that one member shipped out of the consortium and another brought back in, by the exporting
-member, time and lot."""
 SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
 """Shipments, by the number of their shipping event."""
-SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + uint64("shipment"))
-"""Shipments that have not been completely received, earliest deadline first."""
 SHIPMENT_FROM: Final = Table(
     "shipment-from/", NumberEntry, terminated("sender") + uint64("shipment")
 )

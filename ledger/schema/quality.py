@@ -280,8 +280,6 @@ QUARANTINE: Final = Table(
 """Active quarantines."""
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
 """The latest temperature excursion of each item."""
-EVENT_EXCURSION: Final = Table("event-excursion/", NumberEntry, uint64("event") + text("item"))
-"""The items for which each EPCIS event revealed a temperature excursion."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
 """Reports of suspect items."""
 SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))

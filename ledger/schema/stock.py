@@ -1,16 +1,14 @@
-"""State entries for how fast members use up products, and for notices of needs and offers."""
+"""State entries for the movements of members' stock, and for notices of needs and offers."""
 
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import Milliseconds, Unsigned
-from ledger.schema.goods import NumberEntry
-from ledger.schema.supply_fields import Amount, LotName
-from ledger.schema.table import Table, terminated, text
+from chain.types import MemberId, Milliseconds, Unsigned
+from ledger.schema.supply_fields import Amount, LotName, Status, Unit
+from ledger.schema.table import Table, terminated, text, uint64
 
-USAGE_DAYS: Final = 28
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
 
@@ -44,20 +42,24 @@ class NoticeEntry(Record, frozen=True):
     text: NoticeText
 
 
-class UsageEntry(Record, frozen=True):
-    """A member's use of a product in the 28 days up to `day` (UTC days since 1970).
+Account = Literal[Status, "shipped", "usable"]
+"""Goods that have a status, are on their way to another member, or are in hand and not on hold."""
 
-    `used[n]` is the quantity dispensed, consumed or (by a supplier) shipped `n` days before `day`,
-    and bit `n` of `stocked` is set if the member had usable stock at some time on that day, or used
-    some. `lots` counts the lots in hand, and `incoming` is the quantity in transit to the member.
-    Quantities are in millionths of a unit.
-    """
 
-    day: Unsigned
-    used: Annotated[tuple[Unsigned, ...], Meta(max_length=USAGE_DAYS)]
-    stocked: Unsigned
-    lots: Unsigned
-    incoming: Unsigned
+class Change(Record, frozen=True):
+    """An increase or a decrease, in millionths of `unit`. Packs have the unit ""."""
+
+    account: Account
+    unit: Unit
+    count: int
+
+
+class MovementEntry(Record, frozen=True):
+    """What an event of `organization` did to one member's goods of a lot, and when it happened."""
+
+    organization: MemberId
+    event_time_ms: Milliseconds
+    changes: Annotated[tuple[Change, ...], Meta(max_length=32)]
 
 
 class BlockedEntry(Record, frozen=True):
@@ -88,11 +90,11 @@ UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("cl
 """The number of packs of each lot that a member gave to patients without naming serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
 """How much of a member's stock of each lot is blocked by quality holds on items or containers."""
-USAGE: Final = Table("usage/", UsageEntry, terminated("member") + text("GTIN") + text("unit"))
-"""Each member's recent use of a product. The entry remains when the stock is gone."""
+MOVEMENT: Final = Table(
+    "movement/", MovementEntry, terminated("member") + uint64("event") + text("class")
+)
+"""The stock journal: the quantities that each event moved. An entry never changes."""
 NOTICE: Final = Table(
     "notice/", NoticeEntry, terminated("class") + terminated("kind") + text("member")
 )
 """Needs, offers and shortages, by lot or product."""
-GROUPED: Final = Table("grouped/", NumberEntry, terminated("group") + text("GTIN"))
-"""The products in each group of interchangeable products."""

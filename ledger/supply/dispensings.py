@@ -8,12 +8,10 @@ same form, with which a recall finds outside customers.
 
 from ledger.schema.goods import (
     DISPENSING,
-    DISPENSING_COUNT,
     EXPORT,
     Content,
     DispensingEntry,
     EventNumber,
-    NumberEntry,
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.naming import ANY_GOODS, wider_class
@@ -44,12 +42,5 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
 def _write(
     context: EventContext, item_class: str, number: EventNumber, entry: DispensingEntry | None
 ) -> None:
-    state, member = context.state, context.organization
-    if context.rule.effect == "ship":
-        EXPORT.put(state, item_class, member, number, entry=entry)
-        return
-    DISPENSING.put(state, item_class, member, number, entry=entry)
-    counted = DISPENSING_COUNT.get(state, item_class, member)
-    count = (0 if counted is None else counted.number) + (-1 if entry is None else 1)
-    after = NumberEntry(count) if count else None
-    DISPENSING_COUNT.put(state, item_class, member, entry=after)
+    index = EXPORT if context.rule.effect == "ship" else DISPENSING
+    index.put(context.state, item_class, context.organization, number, entry=entry)

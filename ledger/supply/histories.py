@@ -5,7 +5,14 @@ A page is written once, when it is full, so adding an event has a constant cost.
 
 from typing import Final
 
-from ledger.schema.goods import HISTORY_PAGE, RECENT_EVENTS_MAX, EventNumber, History, PageEntry
+from ledger.schema.goods import (
+    EVENT_COUNT,
+    HISTORY_PAGE,
+    RECENT_EVENTS_MAX,
+    EventNumber,
+    History,
+    PageEntry,
+)
 from ledger.state import EntryReader, Overlay
 
 NO_HISTORY: Final = History((), 0)
@@ -43,3 +50,9 @@ def _page(state: EntryReader, subject: str, page: int) -> tuple[EventNumber, ...
     entry = HISTORY_PAGE.get(state, subject, page)
     assert entry is not None, "a page of an item's history is missing from the state"
     return entry.events
+
+
+def next_event(state: EntryReader) -> EventNumber:
+    """Returns the sequence number that the next event will get."""
+    events = EVENT_COUNT.get(state)
+    return 1 if events is None else events.number + 1

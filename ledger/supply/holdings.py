@@ -6,7 +6,6 @@ across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized i
 unserialized quantities, and a *loose* amount is one that is not in a container.
 """
 
-from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import islice
@@ -15,22 +14,20 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import Role
-from ledger.authority import organization_of
 from ledger.request import Request
-from ledger.schema.goods import HOLDING, LOT, STOCKED, Content, HoldingEntry
+from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
 from ledger.schema.stock import UNNAMED, UnnamedEntry
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
-from ledger.supply.naming import gtin_of, is_product
+from ledger.supply.journal import Journal
+from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
-from ledger.supply.usage import COUNT_MAX, PIECE, Flow, by_unit, catch_up, record_flows
+from ledger.supply.usage import COUNT_MAX, PIECE, by_unit
 
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 _USED: Final[tuple[Status, ...]] = ("dispensed", "administered", "consumed")
-_SUPPLIERS: Final[tuple[Role, ...]] = ("manufacturer", "wholesaler")
 
 HOLDINGS_READ_MAX: Final = 1_024
 """A search for one member's goods of a lot or product reads at most this many (lot, location)
@@ -204,7 +201,13 @@ class Moves:
         change[2] += packed
 
     def write(
-        self, request: Request, fields: Mapping[str, str], *, held_too: bool, held_first: bool
+        self,
+        request: Request,
+        journal: Journal,
+        fields: Mapping[str, str],
+        *,
+        held_too: bool,
+        held_first: bool,
     ) -> None:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
@@ -238,7 +241,6 @@ class Moves:
                 raise Rejected("supply.quarantined", field)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
-        self._catch_up(request, left)
         for at, sums in left.items():
             held = max(sums.held + arrived.get(at, 0) + self._hold_changes.get(at, 0), 0)
             held = min(held, sums.count - sums.packed)
@@ -249,51 +251,30 @@ class Moves:
                 amount_of(sums.packed, unit),
                 amount_of(held, unit),
             )
+            self._note(journal, *at, unit)
             put_holding(state, *at, after if sums.pieces or sums.count else None)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
-        self._record_use(request, left)
+        self._note_unnamed(request, journal, left)
 
-    def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Advances the daily usage totals to today for each (lot, location) key of `left`, the
-        stock after the event. Call it before saving that stock, because the totals also record on
-        which past days the member had usable goods, and only the old stock shows that."""
-        for (item_class, location), sums in left.items():
-            if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
-                for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):
-                    catch_up(request.state, (location, gtin, unit), request.block.timestamp_ms)
-
-    def _record_use(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Adds the event's changes to the members' daily usage figures. `left` has the quantity of
-        each lot that remains at each location."""
-        flows: defaultdict[tuple[str, str, str], Flow] = defaultdict(Flow)
-        supplies = organization_of(request.state, request.member).role in _SUPPLIERS
-        for (item_class, location), sums in left.items():
-            gtin, (member, receiver, status) = gtin_of(item_class), parts_of(location)
-            pieces, count, _ = self._changes[item_class, location]
-            lot = LOT.get(request.state, item_class)
-            if gtin is None:
-                continue
-            # Packaging is not stock, but it may have been shipped before its lot was marked.
-            is_stock = lot is None or not lot.is_packaging or (receiver and pieces < 0)
-            lot_unit = sums.unit or self._units.get(item_class, "")
-            # Only the sender's own events, and not a receipt, change how much it has shipped.
-            leaves = status == "exported" or receiver not in {None, member}
-            is_use = status in _USED or (leaves and supplies and member == request.member)
-            before = by_unit(sums.pieces - pieces, sums.count - count, lot_unit)
-            after = by_unit(sums.pieces, sums.count, lot_unit)
-            for unit, change in by_unit(pieces, count, lot_unit).items():
-                if is_use and is_stock:
-                    flows[member, gtin, unit].used += change
-                if receiver is not None and is_stock:
-                    flows[receiver, gtin, unit].incoming += change
-                if location == member:
-                    flows[member, gtin, unit].lots += (unit in after) - (unit in before)
+    def _note_unnamed(
+        self, request: Request, journal: Journal, left: Mapping[tuple[str, str], object]
+    ) -> None:
         named = {lot: self.unnamed.get(lot, {}) for lot, at in left if parts_of(at)[2] in _USED}
         for name, given in (named | self.unnamed).items():
             if change := _count_unnamed(request.state, request.member, name, given):
-                flows[request.member, gtin_of(name) or "", ""].used += change
-        record_flows(request.state, flows, request.block.timestamp_ms)
+                journal.add(request.member, name, "dispensed", {"": change})
+
+    def _note(self, journal: Journal, lot: str, location: str, unit: str) -> None:
+        """Adds the change at a location to the journal. Call it before the change is saved."""
+        member, receiver, status = parts_of(location)
+        pieces, count, _ = self._changes[lot, location]
+        if location == member:
+            journal.watch(member, lot)
+        if receiver != member:
+            journal.add(
+                member, lot, "shipped" if receiver else status, by_unit(pieces, count, unit)
+            )
 
 
 @dataclass(slots=True)

@@ -26,7 +26,6 @@ from ledger.schema.goods import (
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import GROUPED
 from ledger.schema.supply_fields import EARLIER_DATES_MAX
 from ledger.state import EntryReader
 from ledger.succession import acting_for, check_not_former
@@ -93,10 +92,6 @@ def register_product(request: Request, action: ProductRegister) -> None:
             entry = replace(entry, assignment=known.assignment)
         elif owner is not None and known.seals is not None:
             entry = replace(entry, seals=_swap_keys(request, action.gtin, owner, known.seals))
-    if known is not None and known.group:
-        GROUPED.put(request.state, known.group, action.gtin, entry=None)
-    if action.group:
-        GROUPED.put(request.state, action.group, action.gtin, entry=NumberEntry(0))
     PRODUCT.put(request.state, action.gtin, entry=entry)
 
 

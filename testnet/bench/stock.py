@@ -12,8 +12,19 @@ import msgspec
 from chain.document import to_document
 from chain.types import DAY_MS
 from client.models.stock import StockList, StockRow
-from ledger.schema.goods import LOT, PRODUCT, STOCKED, History, HoldingEntry, LotEntry, ProductEntry
-from ledger.schema.stock import USAGE, USAGE_DAYS, UsageEntry
+from ledger.schema.goods import (
+    EVENT_COUNT,
+    LOT,
+    PRODUCT,
+    STOCKED,
+    History,
+    HoldingEntry,
+    LotEntry,
+    NumberEntry,
+    ProductEntry,
+)
+from ledger.schema.stock import MOVEMENT, Change, MovementEntry
+from ledger.supply.queries.movements import USAGE_DAYS, Movements
 from ledger.supply.usage import PIECE
 from node.api.routes.stock_list import stock_list
 from storage import keyspace
@@ -35,11 +46,16 @@ def stock_list_ms() -> float:
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
         store = LevelKeyValues.create(Path(folder) / "data")
         try:
+            # The node has been running since before the first event.
+            movements = Movements()
+            movements.recent(PairsState(store, known), _MEMBER, _DAY * DAY_MS)
             store.write_batch(((keyspace.STATE + key, raw) for key, raw in _entries()), sync=False)
             with store.snapshot() as reader:
                 for _ in range(ROUNDS):
                     started = time.thread_time()
-                    rows = stock_list(PairsState(reader, known), _MEMBER, _DAY * DAY_MS)
+                    rows = stock_list(
+                        PairsState(reader, known), _MEMBER, _DAY * DAY_MS, movements=movements
+                    )
                     msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
                     times.append((time.thread_time() - started) * 1_000)
         finally:
@@ -52,12 +68,14 @@ def _entries() -> Iterator[tuple[bytes, bytes]]:
     """Yields the state entries (key, value) of the stock that the benchmark lists. The member has
     one pack of each lot, and the products form groups of four interchangeable ones."""
     lots = STOCK_LOTS // PRODUCTS
-    usage = UsageEntry(_DAY, (PIECE,) * USAGE_DAYS, 2**USAGE_DAYS - 1, lots, 0)
+    yield EVENT_COUNT.key(), EVENT_COUNT.encode(NumberEntry(USAGE_DAYS))
     for number in range(PRODUCTS):
         gtin, about = names.gtin(number), (f"Medicine {number}, 5 mg", "", str(number // 4))
         product = ProductEntry("manufacturer", None, 0, None, True, None, None, 0, (), *about)
         yield PRODUCT.key(gtin), PRODUCT.encode(product)
-        yield USAGE.key(_MEMBER, gtin, ""), USAGE.encode(usage)
+        for age in range(USAGE_DAYS):
+            used = MovementEntry(_MEMBER, (_DAY - age) * DAY_MS, (Change("dispensed", "", PIECE),))
+            yield MOVEMENT.key(_MEMBER, age + 1, names.lot(gtin, "L0")), MOVEMENT.encode(used)
         for index in range(lots):
             name, expires_ms = names.lot(gtin, f"L{index}"), (_DAY + 1 + 30 * index) * DAY_MS
             lot = LotEntry(gtin, expires_ms, None, 1, None, 0, (), History((1, 2, 3), 0))

@@ -85,7 +85,7 @@ def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalI
 def _release(context: EventContext, parent: str) -> None:
     """Prepares to detach an organization's own sensors from the item `parent`, which needs no
     custody. Checks for a gap in its readings, and adds the event to its history."""
-    check_reporting_gap(context.state, parent, context.now_ms)
+    check_reporting_gap(context, parent)
     context.write(parent, context.known(parent))
 
 

@@ -22,6 +22,7 @@ from ledger.schema.goods import (
     SupplyCapture,
 )
 from ledger.schema.record import CATEGORY
+from ledger.schema.supply_fields import EVENT_CONTAINERS_MAX
 from ledger.supply.custody import claim_on
 from ledger.supply.events import (
     attaching,
@@ -40,6 +41,7 @@ from ledger.supply.events import (
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.steps import rule_of
+from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
 from ledger.supply.quality.verdicts import (
@@ -61,14 +63,12 @@ _LACKING: Final = (
 )
 """The rejections which say that the member does not have the goods."""
 
-_NOTHING: Final = NumberEntry(0)
-
 
 def capture(request: Request, action: SupplyCapture) -> None:
     """Records an EPCIS event and, unless it is record-only (non-binding), updates its goods."""
     organization = request.member
     _check_content(request, action)
-    number = (EVENT_COUNT.get(request.state) or _NOTHING).number + 1
+    number = next_event(request.state)
     rule = rule_of(action)
     context = EventContext(request, organization, action, rule, number)
     _check_new(context)
@@ -234,8 +234,11 @@ def _record(context: EventContext, error: int | None) -> None:
         content=action.content,
         holds_stock=bool(context.unmatched),
         vouched=action.vouched,
+        excursions=tuple(context.excursions[:EVENT_CONTAINERS_MAX]),
     )
-    # Written last, because `holds.next_event` derives this event's number from `EVENT_COUNT`.
+    context.journal.write(
+        context.number, context.organization, min(action.event_time_ms, context.now_ms)
+    )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
     state.write(_number_key(context), EVENT_NUMBER, number)

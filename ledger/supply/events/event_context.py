@@ -47,6 +47,7 @@ from ledger.supply.custody import (
 from ledger.supply.events.steps import RETURNED, Rule
 from ledger.supply.histories import append_event
 from ledger.supply.holdings import Moves
+from ledger.supply.journal import Journal
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
@@ -66,9 +67,11 @@ class EventContext:
         "_containers",
         "action",
         "before",
+        "excursions",
         "foreign_prefixes",
         "guard",
         "is_report",
+        "journal",
         "moves",
         "now_ms",
         "number",
@@ -93,6 +96,9 @@ class EventContext:
         self.number = number
         self.now_ms = request.block.timestamp_ms
         self.moves = Moves()
+        self.journal = Journal(self.state)
+        self.excursions: list[str] = []
+        """The items for which the event has revealed a temperature excursion."""
         verdict = verdict_of(action)
         self.verdict = None if action.vouched and verdict == "release" else verdict
         """Whether the event puts its goods on quality hold, releases them, or neither (None). An
@@ -334,7 +340,9 @@ class EventContext:
         # A loss does not say which goods are missing, so assume that those on hold are still here.
         is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
         held_first = self.action.declares_error or not is_loss
-        self.moves.write(self.request, fields, held_too=self._moves_held, held_first=held_first)
+        self.moves.write(
+            self.request, self.journal, fields, held_too=self._moves_held, held_first=held_first
+        )
         self.moves = Moves()
 
     @property

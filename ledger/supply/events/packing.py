@@ -29,8 +29,8 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import take_exported
 from ledger.supply.naming import is_same_trade_item, names_in
 from ledger.supply.outcomes import link
-from ledger.supply.quality.cold_chain import check_reporting_gap, worst_of
-from ledger.supply.quality.holds import check_bits, place_excursion
+from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
+from ledger.supply.quality.holds import check_bits
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.tallies import Tally
 
@@ -205,7 +205,7 @@ class Unpacker:
     def _open(self, parent: str) -> None:
         context = self._context
         if context.in_hand(parent).contains:
-            check_reporting_gap(context.state, parent, context.now_ms)
+            check_reporting_gap(context, parent)
         self._entry: ItemEntry = context.in_hand(parent)
         self._container: ContainerEntry = context.container(parent)
         self._taken = Tally()
@@ -241,7 +241,7 @@ class Unpacker:
         if parent.holds & HELD_EXCURSION:
             excursion = EXCURSION.get(context.state, self._parent)
             if excursion is not None:
-                place_excursion(context.state, item, excursion)
+                place_excursion(context, item, excursion)
 
     def take_amounts(self, loose: Tally) -> None:
         """Unpacks goods that have no serial numbers. They inherit a quality hold that the

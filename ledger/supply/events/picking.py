@@ -22,8 +22,8 @@ from ledger.supply.custody import Custody, custody_of
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.histories import latest
-from ledger.supply.quality.cold_chain import check_reporting_gap
-from ledger.supply.quality.holds import lift_hold, place_excursion
+from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion
+from ledger.supply.quality.holds import lift_hold
 from ledger.supply.tallies import Tally
 
 
@@ -33,7 +33,7 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
     state, around = context.state, custody(context, container)
     chain = (container, *around.containers)
     for name in chain:
-        check_reporting_gap(state, name, context.now_ms)
+        check_reporting_gap(context, name)
     held = [each for each in chain if context.known(each).holds & HELD_EXCURSION]
     excursion = next(filter(None, (EXCURSION.get(state, each) for each in held)), None)
     found = [custody(context, item) for item in items]
@@ -55,7 +55,7 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
         )
         context.write(each.item, freed)
         if excursion is not None:
-            place_excursion(state, each.item, excursion)
+            place_excursion(context, each.item, excursion)
     if container in held and not around.entry.lot and is_empty(context.container(container)):
         EXCURSION.put(state, container, entry=None)
         lift_hold(state, container, HELD_EXCURSION)

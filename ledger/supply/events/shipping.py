@@ -13,7 +13,6 @@ from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.schema.goods import (
     SHIPMENT,
-    SHIPMENT_DUE,
     SHIPMENT_FROM,
     SHIPMENT_LOOSE,
     SHIPMENT_TO,
@@ -104,7 +103,6 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
     is_open = bool(shipment.open or shipment.items)
     due = NumberEntry(shipment.due_ms) if is_open else None
     SHIPMENT.put(state, number, entry=shipment)
-    SHIPMENT_DUE.put(state, shipment.due_ms, number, entry=NumberEntry(number) if is_open else None)
     SHIPMENT_FROM.put(state, shipment.sender, number, entry=due)
     SHIPMENT_TO.put(state, shipment.receiver, number, entry=due)
 

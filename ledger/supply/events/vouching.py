@@ -15,7 +15,6 @@ from ledger.schema.goods import (
     EMPTIED,
     HOLDING,
     PRODUCT,
-    TAKEN_IN,
     VOUCHED,
     EmptiedEntry,
     ProductEntry,
@@ -100,7 +99,7 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
     if entry.lot:
         context.tally(item, entry, goods)
         context.moves.carry(goods, ended(exporter, "exported"), context.organization)
-        _note_taken(context, goods, exporter)
+        count_vouched(context, goods)
     vouch = Vouch(context.organization, exporter)
     context.write(item, replace(entry, custodian=vouch.member, status="active", vouch=vouch))
     context.before = "exported"
@@ -144,19 +143,10 @@ def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
             goods = Tally()
             goods.add_amount(item_class, amount)
             context.moves.move_loose(goods, ended(exporter, "exported"), context.organization)
-            _note_taken(context, goods, exporter)
+            count_vouched(context, goods)
             left -= millionths(amount)
             context.before = "exported"
     return left
-
-
-def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
-    """Records that the organization has taken in `goods` of one lot that the member `exporter` had
-    sold outside the consortium, and alerts that member."""
-    count_vouched(context, goods)
-    if exporter != context.organization:
-        entry = Vouch(context.organization, exporter)
-        TAKEN_IN.put(context.state, exporter, context.now_ms, *goods.classes(), entry=entry)
 
 
 def check_own(context: EventContext, found: Custody) -> None:

@@ -13,16 +13,24 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, ITEM, ContainerEntry, ItemEntry, Span
+from ledger.schema.goods import (
+    ATTACHED_DEVICE,
+    CONTAINER,
+    HELD_EXCURSION,
+    ITEM,
+    ContainerEntry,
+    ItemEntry,
+    Span,
+)
 from ledger.schema.identity import PRINCIPAL
-from ledger.schema.quality import ExcursionEntry
+from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_empty
 from ledger.supply.naming import names_in
-from ledger.supply.quality.holds import place_excursion
+from ledger.supply.quality.holds import place_hold
 
 
 class Limits(NamedTuple):
@@ -56,7 +64,7 @@ def measure(context: EventContext) -> None:
             if reading.to_ms > attached.since_ms:
                 from_ms = max(reading.from_ms, attached.since_ms)
                 signed = replace(reading, device=device, from_ms=from_ms)
-                take(context.state, attached.container, signed)
+                take(context, attached.container, signed)
         elif _is_outside(context, reading):
             context.verdict = "hold"
         elif is_present:
@@ -160,9 +168,10 @@ def _stricter(left: Limits, right: Limits) -> Limits:
     )
 
 
-def take(state: Overlay, item: str, reading: Reading) -> None:
+def take(context: EventContext, item: str, reading: Reading) -> None:
     """Applies a temperature reading from a device attached to `item`. If a reading for a single
     instant is out of range, the item counts as out of range since the previous reading."""
+    state = context.state
     entry, container = item_of(state, item), container_of(state, item)
     assert entry is not None, "the item that a device is attached to is missing"
     limits = limits_of(state, entry, container)
@@ -184,7 +193,7 @@ def take(state: Overlay, item: str, reading: Reading) -> None:
     CONTAINER.put(state, item, entry=measured)
     if outside:
         _raise_worst(state, entry, measured)
-    _hold_if_exceeded(state, item, reading, limits, outside=outside, gap=gap, since_ms=since_ms)
+    _hold_if_exceeded(context, item, reading, limits, outside=outside, gap=gap, since_ms=since_ms)
 
 
 def _is_gap(limits: Limits, reported_ms: int | None, until_ms: int) -> bool:
@@ -196,7 +205,7 @@ def _is_gap(limits: Limits, reported_ms: int | None, until_ms: int) -> bool:
 
 
 def _hold_if_exceeded(
-    state: Overlay,
+    context: EventContext,
     item: str,
     reading: Reading,
     limits: Limits,
@@ -205,7 +214,7 @@ def _hold_if_exceeded(
     gap: bool,
     since_ms: int,
 ) -> None:
-    custody, container = custody_of(state, item), container_of(state, item)
+    custody, container = custody_of(context.state, item), container_of(context.state, item)
     assert custody is not None, "an item's custody entry is missing from the state"
     around_ms = custody.exposure_ms - custody.entry.exposure_ms
     exposure_ms = around_ms + (worst_of(custody.entry, container) or 0)
@@ -219,11 +228,25 @@ def _hold_if_exceeded(
             disposal=None,
             disposed_ms=None,
         )
-        place_excursion(state, item, excursion)
+        place_excursion(context, item, excursion)
 
 
-def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
+def place_excursion(context: EventContext, item: str, excursion: ExcursionEntry) -> None:
+    """Puts an item on quality hold after a temperature excursion or a measurement gap.
+
+    An excursion's entry also stores the manufacturer's decision to release or destroy the item. It
+    is replaced only after a release, so that a new excursion cannot undo a decision to destroy.
+    """
+    known = EXCURSION.get(context.state, item)
+    if known is None or known.disposal == "release":
+        EXCURSION.put(context.state, item, entry=excursion)
+        context.excursions.append(item)
+    place_hold(context.state, item, HELD_EXCURSION)
+
+
+def check_reporting_gap(context: EventContext, item: str) -> None:
     """Puts an item on quality hold if its sensors have not reported for too long."""
+    state, now_ms = context.state, context.now_ms
     entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
         return
@@ -232,7 +255,7 @@ def check_reporting_gap(state: Overlay, item: str, now_ms: int) -> None:
         assert container.reported_ms is not None, "a monitored container must have a report time"
         since_ms = container.reported_ms
         silent = Reading(container.devices[0], since_ms, now_ms, limits.low_mc, limits.high_mc)
-        _hold_if_exceeded(state, item, silent, limits, outside=False, gap=True, since_ms=since_ms)
+        _hold_if_exceeded(context, item, silent, limits, outside=False, gap=True, since_ms=since_ms)
 
 
 def merge_period(

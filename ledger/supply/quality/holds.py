@@ -11,15 +11,10 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
-    EVENT_COUNT,
-    HELD_EXCURSION,
     ITEM,
-    EventNumber,
-    NumberEntry,
 )
-from ledger.schema.quality import EVENT_EXCURSION, EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import Hold, Item
-from ledger.state import EntryReader, Overlay
+from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
 from ledger.supply.custody import container_of, holds_in, item_of
 from ledger.supply.tallies import Tally
@@ -83,22 +78,3 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
         entry, goods = outer, () if outer.holds else goods
     if entry.status == "active" and entry.shipment is None:
         count_blocked(state, entry.custodian, goods, change)
-
-
-def next_event(state: EntryReader) -> EventNumber:
-    """Returns the sequence number that the event being executed will get."""
-    events = EVENT_COUNT.get(state)
-    return 1 if events is None else events.number + 1
-
-
-def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> None:
-    """Puts an item on quality hold after a temperature excursion or a measurement gap.
-
-    An excursion's entry also stores the manufacturer's decision to release or destroy the item. It
-    is replaced only after a release, so that a new excursion cannot undo a decision to destroy.
-    """
-    known = EXCURSION.get(state, item)
-    if known is None or known.disposal == "release":
-        EXCURSION.put(state, item, entry=excursion)
-        EVENT_EXCURSION.put(state, next_event(state), item, entry=NumberEntry(0))
-    place_hold(state, item, HELD_EXCURSION)

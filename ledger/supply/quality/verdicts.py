@@ -13,10 +13,9 @@ from msgspec.structs import replace
 
 from ledger.schema.goods import HELD_BY_CUSTODIAN, HELD_BY_EVENT, LOT
 from ledger.schema.quality import QUARANTINE
-from ledger.schema.stock import UsageEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import class_holds, custody_of, gtin_of, lot_of
+from ledger.supply.custody import class_holds, custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, loose_at, parts_of
@@ -27,7 +26,6 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.usage import catch_up
 
 
 def hold_unmatched(context: EventContext) -> None:
@@ -109,7 +107,6 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
     # An exported item keeps its hold, because it can come back.
     status = "exported" if is_export(context.action) else "active"
     transforms = context.rule.effect == "transform"
-    caught_up: dict[tuple[str, str, str], UsageEntry] = {}
     for item in names_in(context.action.outputs) if transforms else context.named():
         found = custody_of(context.state, item)
         if found is None or found.status != status:
@@ -122,9 +119,8 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
         if lots and not any(each in lots for each in classes_in(context.state, item, found.entry)):
             continue
         context.touch_containers(found.containers)
-        for gtin in map(gtin_of, classes_in(context.state, item, found.entry)):
-            if gtin and (key := (found.custodian, gtin, "")) not in caught_up:
-                caught_up[key] = catch_up(context.state, key, context.now_ms)
+        for lot in classes_in(context.state, item, found.entry):
+            context.journal.watch(found.custodian, lot)
         if is_held:
             lift_hold(context.state, item, bit)
         else:

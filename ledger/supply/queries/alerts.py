@@ -14,7 +14,7 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
     CLAIM,
-    DISPENSING_COUNT,
+    DISPENSING,
     EXPORT,
     HOLDING,
     LOT,
@@ -22,7 +22,6 @@ from ledger.schema.goods import (
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
-    TAKEN_IN,
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
@@ -48,7 +47,6 @@ ENTRIES_READ_MAX: Final = 1_000
 OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
 DETAILS_MAX: Final = 16
-TAKEN_IN_MS: Final = 30 * DAY_MS
 
 SupplyAlertKind = Literal[
     "recall.held",
@@ -174,8 +172,7 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
                 lots.setdefault("recall.incoming", {})[lot] = None
             elif each.state == IN_TRANSIT and each.member == view.member:
                 lots.setdefault("recall.outgoing", {})[lot] = None
-        given = DISPENSING_COUNT.get(decoded(view.state), lot, view.member)
-        if given is not None:
+        if any(view.state.scan(DISPENSING.prefix_for(lot, view.member))):
             lots.setdefault("recall.dispensed", {})[lot] = None
         if any(view.state.scan(EXPORT.prefix_for(lot, view.member))):
             lots.setdefault("recall.exported", {})[lot] = None
@@ -291,15 +288,6 @@ def _verifications(view: View, after: bytes) -> Found:
             yield key, (alert,)
 
 
-def _taken_in(view: View, after: bytes) -> Found:
-    prefix = TAKEN_IN.prefix_for(view.member)
-    first = TAKEN_IN.key(view.member, max(view.at_ms - TAKEN_IN_MS, 0), "")
-    for key, raw in view.state.scan(prefix, max(after, first)):
-        at_ms, lot = key[len(prefix) :][:TIME_BYTES], key[len(prefix) + TIME_BYTES :].decode()
-        details = (TAKEN_IN.decode(raw).member,)
-        yield key, (SupplyAlert("export.taken_in", lot, int.from_bytes(at_ms), details),)
-
-
 def _claims(view: View, after: bytes) -> Found:
     viewer = ORGANIZATION.get(decoded(view.state), view.member)
     is_regulator = viewer is not None and viewer.role == "regulator"
@@ -349,7 +337,6 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _excursions,
     _suspects,
     _verifications,
-    _taken_in,
     _claims,
 )
 """The functions that find each kind of alert, in the order that alerts are listed. Page cursors

@@ -14,8 +14,8 @@ from ledger.supply.custody import lot_of
 from ledger.supply.events.capture import apply_event
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import Rule, rule_of
+from ledger.supply.histories import next_event
 from ledger.supply.naming import is_class
-from ledger.supply.quality.holds import next_event
 
 _ID: Final = bytes(16)
 _HASH: Final = bytes(32)

@@ -21,7 +21,6 @@ from ledger.schema.goods import (
     PRODUCT_SHARE,
     RECENT_EVENTS_MAX,
     SHIPMENT,
-    SHIPMENT_DUE,
     SHIPMENT_FROM,
     SHIPMENT_TO,
     STOCKED,
@@ -210,16 +209,6 @@ def shipments_to(
     return _shipments(state, SHIPMENT_TO.prefix_for(member), start, limit)
 
 
-def overdue(
-    state: StateReader, at_ms: int, limit: int, after: tuple[int, int] | None = None
-) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns up to `limit` shipments still in transit that were due before `at_ms`, earliest
-    first. `after` is the (due time, event number) of the last shipment on the previous page."""
-    start = b"" if after is None else SHIPMENT_DUE.key(*after)
-    end = SHIPMENT_DUE.key(at_ms, 0)
-    return _shipments(state, SHIPMENT_DUE.prefix, start, limit, end)
-
-
 def shipments_between(
     state: StateReader,
     sender: str,
@@ -234,24 +223,23 @@ def shipments_between(
     An empty `sender` or `receiver` matches any member. `after` is the (due time, event number) of
     the last shipment on the previous page.
     """
+    wanted = ((SHIPMENT_FROM, sender), (SHIPMENT_TO, receiver))
+    prefixes = [table.prefix_for(member) for table, member in wanted if member]
     indexes = [
         {
-            (table.decode(raw).number, int.from_bytes(key[-_NUMBER_BYTES:], "big"))
-            for key, raw in state.scan(table.prefix_for(member))
+            (SHIPMENT_TO.decode(raw).number, int.from_bytes(key[-_NUMBER_BYTES:], "big"))
+            for key, raw in state.scan(prefix)
         }
-        for table, member in ((SHIPMENT_FROM, sender), (SHIPMENT_TO, receiver))
-        if member
+        for prefix in prefixes or [SHIPMENT_TO.prefix]
     ]
-    if not indexes:
-        return overdue(state, at_ms, limit, after)
     due = sorted(it for it in set.intersection(*indexes) if (after or ()) < it < (at_ms, 0))
     return _numbered(state, [number for _, number in due[:limit]])
 
 
 def _shipments(
-    state: StateReader, prefix: bytes, start: bytes, limit: int, end: bytes | None = None
+    state: StateReader, prefix: bytes, start: bytes, limit: int
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    keys = [key for key, _ in islice(state.scan(prefix, start), limit) if end is None or key < end]
+    keys = [key for key, _ in islice(state.scan(prefix, start), limit)]
     return _numbered(state, [int.from_bytes(key[-_NUMBER_BYTES:], "big") for key in keys])
 
 

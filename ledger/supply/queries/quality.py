@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.queries import organizations
+from ledger.schema.goods import EVENT
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
-    EVENT_EXCURSION,
     EXCURSION,
     QUARANTINE,
     RECALL,
@@ -113,13 +113,11 @@ def excursions(
 
 
 def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """Returns the items for which an organization's event, given by the hash of its eventID
-    (`event`), revealed a temperature excursion."""
+    """Returns the first 256 items for which an organization's event, given by the hash of its
+    eventID (`event`), revealed a temperature excursion."""
     number = event_number(state, event, organization, binding=True)
-    if number is None:
-        return ()
-    prefix = EVENT_EXCURSION.prefix_for(number)
-    return tuple(key[len(prefix) :].decode("ascii") for key, _ in state.scan(prefix))
+    entry = None if number is None else EVENT.get(decoded(state), number)
+    return () if entry is None else entry.excursions
 
 
 def suspect(state: StateReader, report: bytes) -> Suspect | None:

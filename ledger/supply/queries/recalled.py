@@ -4,6 +4,7 @@ All recall figures come from here. They are read from the stock totals per lot a
 dispensing events, so the cost depends on the number of lots and members rather than packs.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final, Literal, NamedTuple, get_args
@@ -13,7 +14,6 @@ from ledger.ids import organization_owner
 from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
-    DISPENSING_COUNT,
     EVENT_NUMBER,
     LOT,
     Content,
@@ -172,9 +172,9 @@ def searched_lots(
 
 def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
     """Yields (member, number of dispensing events) for each member that dispensed from a lot."""
-    prefix = DISPENSING_COUNT.prefix_for(lot)
-    for key, raw in state.scan(prefix):
-        yield key[len(prefix) :].decode("ascii"), DISPENSING_COUNT.decode(raw).number
+    prefix = DISPENSING.prefix_for(lot)
+    members = (key[len(prefix) :].partition(b"\0")[0].decode() for key, _ in state.scan(prefix))
+    yield from Counter(members).items()
 
 
 def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Content], bool]:

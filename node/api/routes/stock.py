@@ -34,7 +34,9 @@ async def list_stock(call: Call) -> StockList:
 
     def read(state: StateSnapshot) -> StockList:
         now_ms = call.next_block_ms(state)
-        rows = stock_list(state, member, now_ms, details=days is not None)
+        rows = stock_list(
+            state, member, now_ms, movements=call.api.movements, details=days is not None
+        )
         found = rows if days is None else expiring(rows, now_ms + days * DAY_MS)
         return StockList(member, tuple(found), now_ms, state.header.height)
 
@@ -61,7 +63,9 @@ async def get_group_stock(call: Call) -> GroupStock:
         rows = [
             row
             for member in queries.organizations(view)
-            for row in stock_list(view, member.id, now_ms, gtins, details=True)
+            for row in stock_list(
+                view, member.id, now_ms, gtins, movements=call.api.movements, details=True
+            )
         ]
         posted = [each for gtin in gtins for _, each in notices(view, now_ms, gtin) if each]
         return GroupStock(gtins, tuple(rows), tuple(posted), now_ms, state.header.height)

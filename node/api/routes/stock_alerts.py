@@ -1,58 +1,77 @@
-"""Alerts that follow from a member's stock list: low stock, and other members' notices."""
+"""Alerts that follow from a member's stock: low stock, other members' notices, and exported goods
+that another member has brought back."""
 
-from functools import cache, partial
-from typing import Final
+from functools import cache
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockRow
-from ledger.schema.stock import USAGE
+from ledger.schema.stock import MOVEMENT, NOTICE
+from ledger.state import decoded
+from ledger.supply.custody import gtin_of
 from ledger.supply.naming import product_name
-from ledger.supply.queries.alerts import Found, SupplyAlert, SupplyAlertKind, View
-from node.api.routes.stock_list import group_of, notices, stock_list
+from ledger.supply.queries.alerts import Found, Source, SupplyAlert, SupplyAlertKind, View
+from ledger.supply.queries.movements import Movements, event_and_lot, recorded_ms
+from node.api.routes.stock_list import notice_of, notices, stock_list
 
 
-def _totals(view: View, gtins: tuple[str, ...]) -> list[StockRow]:
-    return [row for row in stock_list(view.state, view.member, view.at_ms, gtins) if row.is_total]
-
-
-def _low_stock(view: View, after: bytes) -> Found:
-    prefix = USAGE.prefix_for(view.member)
-    for key, raw in view.state.scan(prefix, after):
-        product = product_name(key[len(prefix) :][:14].decode())
-        gtins = group_of(view.state, product)
-        entries = (each for gtin in gtins for each, _ in view.state.scan(prefix + gtin.encode()))
-        # Only the first of a group's entries raises the alert.
-        if key == next(entries, None) and any(row.is_low for row in _totals(view, gtins)):
-            # When the stock became low is not stored, so give the day of its last movement.
-            yield key, (SupplyAlert("stock.low", product, USAGE.decode(raw).day * DAY_MS, ()),)
-        else:
-            yield key, ()
-
-
-def _notices(view: View, after: bytes) -> Found:
-    totals = cache(partial(_totals, view))
+def stock_alerts(movements: Movements) -> tuple[Source, ...]:
+    """Returns the functions that add these alerts to one request's supply chain alerts."""
 
     @cache
-    def needs(gtins: tuple[str, ...]) -> bool:
-        found = (each for gtin in gtins for _, each in notices(view.state, view.at_ms, gtin))
-        return any(it and (it.kind, it.organization) == ("need", view.member) for it in found)
+    def rows(view: View) -> list[StockRow]:
+        return stock_list(view.state, view.member, view.at_ms, movements=movements)
+
+    return (
+        lambda view, after: _taken_in(view, after, movements),
+        lambda view, after: _low_stock(view, after, movements, rows(view)),
+        lambda view, after: _notices(view, after, rows(view)),
+    )
+
+
+def _taken_in(view: View, after: bytes, movements: Movements) -> Found:
+    for key in movements.recent(view.state, view.member, view.at_ms).taken_in:
+        if key > after and (entry := decoded(view.state).read(key, MOVEMENT)):
+            number, lot = event_and_lot(key)
+            since_ms = recorded_ms(view.state, number)
+            yield key, (SupplyAlert("export.taken_in", lot, since_ms, (entry.organization,)),)
+
+
+def _low_stock(view: View, after: bytes, movements: Movements, rows: list[StockRow]) -> Found:
+    recent = movements.recent(view.state, view.member, view.at_ms)
+    low = {row.id for row in rows if row.is_total and row.is_low}
+    for product, medicine in sorted((it.id, it.group or it.id) for it in rows if it.id != it.group):
+        if medicine in low and product.encode() > after:
+            # When the stock became low is not stored, so give the day of its last movement.
+            age = min(map(min, recent.products.get(gtin_of(product), {}).values()), default=0)
+            alert = SupplyAlert("stock.low", product, (recent.day - age) * DAY_MS, ())
+            yield product.encode(), (alert,)
+        low.discard(medicine)  # Only the first of a group's products raises the alert.
+
+
+def _medicine(notice: Notice) -> str:
+    """Returns the ID of the row that has the total stock of a notice's product."""
+    return notice.group or product_name(gtin_of(notice.subject))
+
+
+def _notices(view: View, after: bytes, rows: list[StockRow]) -> Found:
+    totals = [row for row in rows if row.is_total]
+    used = {row.id for row in totals if row.use_per_day}
+    spare = {row.id for row in totals if row.will_expire}
+    wanted = {row.id for row in totals if row.is_low}
+    own_need = f"\0need\0{view.member}".encode()
+    for key, raw in view.state.scan(NOTICE.prefix):
+        if key.endswith(own_need) and (need := notice_of(view.state, key, raw, view.at_ms)):
+            wanted.add(_medicine(need))
 
     def alert_kind(notice: Notice) -> SupplyAlertKind | None:
-        gtins = group_of(view.state, notice.subject)
-        rows = totals(gtins)
         if notice.kind == "shortage":
-            return "notice.shortage" if any(row.use_per_day for row in rows) else None
+            return "notice.shortage" if _medicine(notice) in used else None
         if notice.kind == "need":
-            return "notice.need" if any(row.will_expire for row in rows) else None
-        is_wanted = needs(gtins) or any(row.is_low for row in rows)
-        return "notice.offer" if notice.quantity and is_wanted else None
+            return "notice.need" if _medicine(notice) in spare else None
+        return "notice.offer" if notice.quantity and _medicine(notice) in wanted else None
 
     for key, it in notices(view.state, view.at_ms, after=after):
         if it and it.organization != view.member and (kind := alert_kind(it)):
             yield key, (SupplyAlert(kind, it.subject, it.posted_ms, (it.organization,)),)
         else:
             yield key, ()
-
-
-STOCK_ALERTS: Final = (_low_stock, _notices)
-"""The functions that add low stock and other members' notices to a member's supply chain alerts."""

@@ -1,8 +1,10 @@
 """A member's stock list: what it can use, how long that lasts, and what will expire unused.
 
-Building the list reads two state entries per lot or product, plus those of any quality holds.
+Building the list reads two state entries per lot or product, plus those of any quality holds
+and of the shipments that the member expects.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 from operator import itemgetter
@@ -12,94 +14,142 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
-from ledger.schema.goods import LOT, PRODUCT, STOCKED, ProductEntry
-from ledger.schema.stock import BLOCKED, GROUPED, NOTICE, USAGE, NoticeKind, UsageEntry
+from ledger.schema.goods import LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
+from ledger.schema.stock import BLOCKED, NOTICE, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of, holds_of_class, origin_at
 from ledger.supply.naming import is_product, product_name
-from ledger.supply.usage import PIECE, as_of, measures, usable_until
+from ledger.supply.queries.movements import USAGE_DAYS, Days, Movements, days_in_stock, use_of
+from ledger.supply.usage import PIECE, measures, usable_until
 
 _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKind)}
 
 
-_Lot: TypeAlias = tuple[float, str, tuple[Hold, ...], int, int]
-"""A lot's expiry time, name, quality holds, quantity in hand and usable quantity. The quantities
-are in millionths of a unit."""
+_Lot: TypeAlias = tuple[float, str, tuple[Hold, ...], int, int, int]
+"""A lot's expiry time, name, quality holds, quantity in hand, usable quantity, and the quantity
+that would be usable without holds on the whole lot. The quantities are in millionths of a unit."""
 
 
 class _Product(NamedTuple):
+    """`stocked` has the ages of the days on which the member had usable stock, or used some."""
+
     gtin: str
     entry: ProductEntry
-    usage: UsageEntry
     lots: list[_Lot]
+    incoming: int
+    used: int
+    stocked: set[int]
 
 
 def stock_list(
     state: StateReader,
     member: str,
     now_ms: int,
-    gtins: Iterable[str] = ("",),
+    gtins: Sequence[str] = (),
     *,
+    movements: Movements | None = None,
     details: bool = False,
 ) -> list[StockRow]:
     """Returns a row for each product that `member` has, uses or expects, and for each group of
     interchangeable products among them. The rows with the fewest days of supply come first.
 
     `gtins` limits the list to those products. With `details`, each row also has its lots and a
-    forecast of its stock.
+    forecast of its stock. Pass the same `movements` each time, to avoid reading the journal again.
     """
     rows: list[StockRow] = []
     groups: dict[tuple[str, str], list[_Product]] = {}
-    for gtin in gtins:
-        for unit, product in _products(state, member, gtin, now_ms):
-            rows.append(_row(member, unit, [product], now_ms, details=details, is_group=False))
-            if product.entry.group:
-                groups.setdefault((product.entry.group, unit), []).append(product)
+    for unit, product in _products(decoded(state), member, gtins, now_ms, movements or Movements()):
+        rows.append(_row(member, unit, [product], now_ms, details=details, is_group=False))
+        if product.entry.group:
+            groups.setdefault((product.entry.group, unit), []).append(product)
     for (_, unit), products in groups.items():
         rows.append(_row(member, unit, products, now_ms, details=details, is_group=True))
     return sorted(rows, key=lambda row: (row.days_of_supply is None, row.days_of_supply, row.id))
 
 
 def _products(
-    state: StateReader, member: str, gtin: str, now_ms: int
+    state: StateReader, member: str, gtins: Sequence[str], now_ms: int, movements: Movements
 ) -> Iterator[tuple[str, _Product]]:
-    """Yields (unit of measure, product with its usage and lots) for the member's product `gtin`, or
-    for all of the member's products if `gtin` is empty."""
-    reader, start = decoded(state), len(USAGE.prefix_for(member))
-    products: dict[tuple[str, str], _Product] = {}
-    for key, raw in state.scan(USAGE.prefix_for(member, gtin)):
-        found, unit = key[start : start + 14].decode(), key[start + 14 :].decode()
-        entry = PRODUCT.get(reader, found)
-        if entry is not None:
-            products[found, unit] = _Product(found, entry, USAGE.decode(raw), [])
-    start = len(BLOCKED.key(member, ""))
+    """Yields (unit of measure, product) for the member's products among `gtins`, or for all of
+    them if `gtins` is empty."""
+    lots: defaultdict[tuple[str, str], list[_Lot]] = defaultdict(list)
+    for gtin in gtins or ("",):
+        lots.update(_lots(state, member, gtin, now_ms))
+    moved: defaultdict[tuple[str, str], dict[str, Days]] = defaultdict(dict)
+    recent = movements.recent(state, member, now_ms).products
+    for gtin in gtins or recent:
+        for (name, unit), days in recent.get(gtin, {}).items():
+            if not _is_packaging(state, name):
+                moved[gtin, unit][name] = days
+    incoming = _incoming(state, member)
+    for at in sorted({*lots, *moved, *(it for it in incoming if not gtins or it[0] in gtins)}):
+        entry, (used, stocked) = PRODUCT.get(decoded(state), at[0]), use_of(moved[at].values())
+        if entry is None or not (lots[at] or incoming[at] or used):
+            continue
+        for name, usable in (
+            dict.fromkeys(moved[at], 0) | {it[1]: it[5] for it in lots[at]}
+        ).items():
+            if len(stocked) == USAGE_DAYS:
+                break
+            days = moved[at].get(name, {})
+            if more := days_in_stock(days, usable) - stocked:
+                youngest = _last_usable_day(state, member, name, days, now_ms)
+                stocked.update(age for age in more if age >= youngest)
+        yield at[1], _Product(at[0], entry, lots[at], incoming[at], used, stocked)
+
+
+def _last_usable_day(state: StateReader, member: str, lot: str, days: Days, now_ms: int) -> int:
+    """Returns the age of the day on which a lot expired or was recalled, which is negative if it is
+    still to come. Any other hold is taken to have begun with the lot's last movement."""
+    until_ms = usable_until(decoded(state), member, lot)
+    return (
+        now_ms // DAY_MS - (until_ms - 1) // DAY_MS if until_ms else min(days, default=USAGE_DAYS)
+    )
+
+
+def _is_packaging(state: StateReader, name: str) -> bool:
+    lot = LOT.get(decoded(state), name)
+    return lot is not None and lot.is_packaging
+
+
+def _incoming(state: StateReader, member: str) -> Counter[tuple[str, str]]:
+    """Returns the quantities on their way to the member, in millionths, by (GTIN, unit)."""
+    found: Counter[tuple[str, str]] = Counter()
+    for number, _ in SHIPMENT_TO.scan(state, member.encode() + b"\0"):
+        shipment = SHIPMENT.get(decoded(state), int.from_bytes(number))
+        assert shipment is not None, "an indexed shipment is missing from the state"
+        for each in shipment.open:
+            if not _is_packaging(state, each.item_class):
+                found[gtin_of(each.item_class), ""] += each.pieces * PIECE
+                if each.amount is not None:
+                    found[gtin_of(each.item_class), each.amount.unit] += millionths(each.amount)
+    return found
+
+
+def _lots(
+    state: StateReader, member: str, gtin: str, now_ms: int
+) -> dict[tuple[str, str], list[_Lot]]:
+    """Returns the member's lots by (GTIN, unit). An empty `gtin` stands for all products."""
+    reader, start = decoded(state), len(BLOCKED.key(member, ""))
     scanned = state.scan(BLOCKED.key(member, product_name(gtin)))
     blocked = {key[start:].decode(): BLOCKED.decode(raw) for key, raw in scanned}
-    start, until_ms = len(STOCKED.key(member, "")), dict.fromkeys(products, 0)
+    start = len(STOCKED.key(member, ""))
+    found: dict[tuple[str, str], list[_Lot]] = {}
     for key, raw in state.scan(STOCKED.key(member, product_name(gtin))):
         name, lot = key[start:].decode(), reader.read(LOT.prefix + key[start:], LOT)
         assert lot is not None, "a stocked lot is missing from the state"
+        if lot.gtin is None or lot.is_packaging or not (entry := PRODUCT.get(reader, lot.gtin)):
+            continue
         expires_ms = inf if lot.expires_ms is None else lot.expires_ms
+        holds: tuple[Hold, ...] = ()
+        if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
+            holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
         for unit, in_hand, free in measures(STOCKED.decode(raw), blocked.get(name)):
-            product = products.get((lot.gtin or "", unit))
-            if product is None or lot.is_packaging:
-                continue
-            entry = product.entry
-            holds: tuple[Hold, ...] = ()
-            if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
-                holds = holds_of_class(
-                    reader, name, now_ms, origin_at(reader, name, member), member
-                )
-            product.lots.append((expires_ms, name, holds, in_hand, 0 if holds else free))
-            if free and until_ms[product.gtin, unit] <= now_ms:
-                end_ms = usable_until(reader, member, name) if holds else now_ms + 1
-                until_ms[product.gtin, unit] = max(until_ms[product.gtin, unit], end_ms)
-    for (found, unit), product in products.items():
-        usage = as_of(product.usage, now_ms, until_ms[found, unit])
-        if product.lots or usage.incoming or any(usage.used):
-            yield unit, _Product(found, product.entry, usage, product.lots)
+            row = (expires_ms, name, holds, in_hand, 0 if holds else free, free)
+            found.setdefault((lot.gtin, unit), []).append(row)
+    return found
 
 
 def _row(
@@ -112,17 +162,18 @@ def _row(
     is_group: bool,
 ) -> StockRow:
     lots: list[tuple[float, float, _Lot]] = []
-    in_hand = usable = used = incoming = stocked = 0
+    in_hand = usable = used = incoming = 0
+    stocked: set[int] = set()
     for each in products:
         doses = each.entry.units if is_group and not unit else 1
         for lot in each.lots:
             lots.append((lot[0], doses * lot[4] / PIECE, lot))
             in_hand += doses * lot[3]
             usable += doses * lot[4]
-        used += doses * sum(each.usage.used)
-        incoming += doses * each.usage.incoming
-        stocked |= each.usage.stocked
-    rate = used / PIECE / max(stocked.bit_count(), 1)
+        used += doses * each.used
+        incoming += doses * each.incoming
+        stocked |= each.stocked
+    rate = used / PIECE / max(len(stocked), 1)
     days, unused, left = 0.0, 0.0, usable / PIECE
     listed, points = [], [(days, left)]
     for expires_ms, quantity, lot in sorted(lots, key=itemgetter(0)):
@@ -141,7 +192,7 @@ def _row(
             points.append((days, left - quantity))
         left -= quantity
     # Name a group after a product in use, because any manufacturer can add a product to it.
-    first = max(products, key=lambda each: (any(each.usage.used), bool(each.lots))).entry
+    first = max(products, key=lambda each: (each.used > 0, bool(each.lots))).entry
     return StockRow(
         member,
         first.group if is_group else product_name(products[0].gtin),
@@ -179,14 +230,19 @@ def group_of(state: StateReader, name: str) -> tuple[str, ...]:
     product in it.
 
     For a product without a group, returns only its own GTIN. The result is empty if `name` is
-    unknown.
+    unknown. Finding a group reads the list of all products.
     """
     if gtin := gtin_of(name):
         product = PRODUCT.get(decoded(state), gtin)
         if product is None or not product.group:
             return () if product is None else (gtin,)
         name = product.group
-    return tuple(gtin.decode() for gtin, _ in GROUPED.scan(state, name.encode() + b"\0"))
+    code = name.encode()
+    return tuple(
+        key[len(PRODUCT.prefix) :].decode()
+        for key, raw in state.scan(PRODUCT.prefix)
+        if code in raw and PRODUCT.decode(raw).group == name
+    )
 
 
 def notices(
@@ -198,23 +254,26 @@ def notices(
     The list starts after the state key `after`. An expired notice yields (state key, None).
     """
     for key, raw in state.scan(NOTICE.prefix + product_name(gtin).encode(), after):
-        entry = NOTICE.decode(raw)
-        if entry.until_ms <= now_ms:
-            yield key, None
-            continue
-        subject, kind, member = key[len(NOTICE.prefix) :].decode().split("\0")
-        product = PRODUCT.get(decoded(state), gtin_of(subject))
-        assert product is not None, "a notice's product is missing from the state"
-        amount = entry.quantity
-        count, unit = (None, "") if amount is None else (millionths(amount), amount.unit)
-        if kind == "offer" and count is not None:
-            count = min(count, _usable(state, member, subject, unit, now_ms))
-        quantity = None if count is None else count / PIECE
-        about = (subject, product.name, product.group, member, quantity, unit)
-        yield key, Notice(_KINDS[kind], *about, entry.posted_ms, entry.until_ms, entry.text)
+        yield key, notice_of(state, key, raw, now_ms)
+
+
+def notice_of(state: StateReader, key: bytes, raw: bytes, now_ms: int) -> Notice | None:
+    """Returns the notice in the state entry (`key`, `raw`), or None if it has expired."""
+    entry = NOTICE.decode(raw)
+    if entry.until_ms <= now_ms:
+        return None
+    subject, kind, member = key[len(NOTICE.prefix) :].decode().split("\0")
+    product = PRODUCT.get(decoded(state), gtin_of(subject))
+    assert product is not None, "a notice's product is missing from the state"
+    amount = entry.quantity
+    count, unit = (None, "") if amount is None else (millionths(amount), amount.unit)
+    if kind == "offer" and count is not None:
+        count = min(count, _usable(state, member, subject, unit, now_ms))
+    quantity = None if count is None else count / PIECE
+    about = (subject, product.name, product.group, member, quantity, unit)
+    return Notice(_KINDS[kind], *about, entry.posted_ms, entry.until_ms, entry.text)
 
 
 def _usable(state: StateReader, member: str, subject: str, unit: str, now_ms: int) -> int:
-    product = dict(_products(state, member, gtin_of(subject), now_ms)).get(unit)
-    lots = [] if product is None else product.lots
+    lots = _lots(state, member, gtin_of(subject), now_ms).get((gtin_of(subject), unit), [])
     return sum(lot[4] for lot in lots if is_product(subject) or lot[1] == subject)

@@ -52,11 +52,12 @@ from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, evidence_in
 from ledger.supply.queries.inventory import lots_of
+from ledger.supply.queries.movements import Movements
 from ledger.supply.queries.stocks import Stock, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
 from node.api.auth.access import COMMON_DATA, Scope
 from node.api.routes.blocks import tip_header
-from node.api.routes.stock_alerts import STOCK_ALERTS
+from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.verdict import STEPS, Examiner, not_compared, year_of
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state, to_page
@@ -473,7 +474,7 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
     )
 
     def read(state: StateSnapshot) -> SupplyAlerts:
-        alerts, cut = _open_alerts(state, member, call.next_block_ms(state))
+        alerts, cut = _open_alerts(state, member, call.next_block_ms(state), call.api.movements)
         attempts: list[RejectedAttempt] = []
         height, end = max(first, 1), min(first + BLOCKS_MAX, state.header.height + 1)
         while height < end and len(attempts) < ATTEMPTS_MAX:
@@ -497,13 +498,13 @@ async def requested_organization(call: Call) -> str:
 
 
 def _open_alerts(
-    state: StateSnapshot, member: str, now_ms: int
+    state: StateSnapshot, member: str, now_ms: int, movements: Movements
 ) -> tuple[tuple[SupplyAlert, ...], bool]:
     """Returns `member`'s open alerts about goods and stock, and whether the list is truncated."""
     found: list[SupplyAlert] = []
-    after = b""
+    after, more = b"", stock_alerts(movements)
     for _ in range(ALERT_PAGES_MAX):
-        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, STOCK_ALERTS)
+        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, more)
         found += [SupplyAlert(*each) for each in page.alerts]
         if page.next is None:
             return tuple(found), False

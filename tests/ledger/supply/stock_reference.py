@@ -13,6 +13,7 @@ from chain.types import DAY_MS
 from ledger.schema.goods import CONTAINER, ITEM, SupplyCapture
 from ledger.schema.stock import BLOCKED
 from ledger.supply.amounts import millionths
+from ledger.supply.queries.movements import Movements
 from node.api.routes.stock_list import stock_list
 from tests.ledger.supply.brute_force import names
 from tests.ledger.supply.harness import ROLES, SupplyHarness
@@ -37,6 +38,7 @@ class StockReference:
         self.used: Counter[tuple[str, str]] = Counter()
         self.days: defaultdict[tuple[str, str], set[int]] = defaultdict(set)
         """The days on which each member had usable stock of each product, or used some."""
+        self._movements = Movements()
         self._day: int | None = None
         self._sent: list[tuple[Place, str]] = []
         """Each unserialized piece that was shipped and has not arrived, oldest first."""
@@ -155,6 +157,9 @@ class StockReference:
         for who in ROLES:
             expected = self.rows(who, chain.timestamp_ms)
             listed = stock_list(chain.state, who, chain.timestamp_ms)
+            assert listed == stock_list(
+                chain.state, who, chain.timestamp_ms, movements=self._movements
+            )
             rows = [it for it in listed if it.id != it.group]
             assert {it.id for it in rows} == expected.keys(), who
             for it in rows:

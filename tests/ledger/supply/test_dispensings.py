@@ -3,7 +3,7 @@
 import pytest
 
 from chain.block import OK
-from ledger.schema.goods import DISPENSING, DISPENSING_COUNT
+from ledger.schema.goods import DISPENSING
 from ledger.schema.supply_fields import Amount, EventAction
 from ledger.supply.queries import recalled
 from ledger.supply.queries.recalled import (
@@ -227,11 +227,7 @@ def test_excludes_reversed_dispensings(chain: SupplyHarness) -> None:
     chain.submit("manufacturer-admin", recall(PRODUCT))
     assert found(chain, "pharmacy") == []
     assert reported(chain, "pharmacy") == Progress("pharmacy", pieces(7), (), 0, None)
-    left = [
-        key
-        for key in chain.state.entries
-        if key.startswith((DISPENSING.prefix, DISPENSING_COUNT.prefix))
-    ]
+    left = [key for key in chain.state.entries if key.startswith(DISPENSING.prefix)]
     assert left == []
 
 

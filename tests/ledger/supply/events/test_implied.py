@@ -69,7 +69,10 @@ def goods(chain: SupplyHarness) -> list[Any]:
     return [
         [(each.containers, each.custodian, each.shipment, each.status) for each in found],
         [each and (each.children, each.held, each.contents) for each in boxes],
-        [(each.items, each.open) for _, each in queries.overdue(chain.state, 2**53, 9)],
+        [
+            (each.items, each.open)
+            for _, each in queries.shipments_between(chain.state, "", "", 2**53, 9)
+        ],
         places(chain),
     ]
 

@@ -4,9 +4,8 @@ one else's (invariant 13 of docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
-from ledger.schema.goods import DISPENSING_COUNT
+from ledger.schema.goods import DISPENSING
 from ledger.schema.supply_fields import ClassQuantities
-from ledger.state import DecodedState
 from ledger.supply.queries import items as queries
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
 
@@ -39,7 +38,7 @@ def test_dispensed_bags_come_back_and_the_patient_stays_on_record(site: SupplyHa
     assert site.capture("hospital", back) == OK
     # The ordinary delivery that is on its way is not mistaken for the return.
     assert places(site) == {"hospital": 15, "hospital!dispensed": 5, "manufacturer>hospital": 10}
-    assert DISPENSING_COUNT.get(DecodedState(site.state), lot("B"), "hospital") is not None
+    assert any(site.state.scan(DISPENSING.prefix_for(lot("B"), "hospital")))
     assert site.receive("hospital", quantities=bags(16), disposition="returned") == Result(
         "supply.not_in_transit", "actions[0].quantities[0].amount"
     )

@@ -78,13 +78,13 @@ def test_a_partial_receipt_leaves_the_rest_open(made: SupplyHarness) -> None:
 def test_late_shipment_is_overdue_and_stays_in_transit(made: SupplyHarness) -> None:
     made.ship("manufacturer", "wholesaler", PACKS[0])
     due_ms = made.timestamp_ms + 7 * DAY_MS
-    assert queries.overdue(made.state, due_ms, limit=9) == ()
-    ((number, shipment),) = queries.overdue(made.state, due_ms + 1, limit=9)
+    assert queries.shipments_between(made.state, "", "", due_ms, limit=9) == ()
+    ((number, shipment),) = queries.shipments_between(made.state, "", "", due_ms + 1, limit=9)
     assert (number, shipment.due_ms) == (2, due_ms)
     made.pass_time(30 * DAY_MS)
     assert made.custody(PACKS[0]).shipment == 2
     assert made.receive("wholesaler", PACKS[0]) == OK
-    assert queries.overdue(made.state, due_ms + 1, limit=9) == ()
+    assert queries.shipments_between(made.state, "", "", due_ms + 1, limit=9) == ()
 
 
 def test_amounts_arrive_from_the_oldest_shipment_first(made: SupplyHarness) -> None:

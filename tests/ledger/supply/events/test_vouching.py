@@ -23,8 +23,10 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import EVIDENCE
 from ledger.supply.queries.inventory import inventory_of
+from ledger.supply.queries.movements import Movements
 from ledger.supply.queries.recalled import progress_of
 from ledger.supply.queries.stocks import stocks
+from node.api.routes.stock_alerts import stock_alerts
 from tests.ledger.harness import START_MS, digest
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -74,7 +76,8 @@ def places(chain: SupplyHarness, name: str) -> dict[str, int]:
 
 
 def alerted(chain: SupplyHarness, member: str) -> list[str]:
-    return [each.kind for each in alerts(chain.state, member, chain.timestamp_ms, 99).alerts]
+    page = alerts(chain.state, member, chain.timestamp_ms, 99, more=stock_alerts(Movements())[:1])
+    return [each.kind for each in page.alerts]
 
 
 def test_an_intake_announces_goods_of_a_product_without_manufacturer(chain: SupplyHarness) -> None:

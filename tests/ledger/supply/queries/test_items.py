@@ -66,10 +66,13 @@ def test_shipments_are_listed_by_number_and_by_deadline(chain: SupplyHarness) ->
     found = items.shipments_to(chain.state, "pharmacy", limit=9, after=2)
     assert [number for number, _ in found] == [4]
     far = chain.timestamp_ms + 8 * DAY_MS
-    late = items.overdue(chain.state, far, limit=9)
+    late = items.shipments_between(chain.state, "", "", far, limit=9)
     assert [number for number, _ in late] == [2, 3, 4]
-    assert items.overdue(chain.state, far, 9, after=(late[0][1].due_ms, 2)) == late[1:]
-    assert items.overdue(chain.state, late[2][1].due_ms, limit=9) == late[:2]
+    assert (
+        items.shipments_between(chain.state, "", "", far, 9, after=(late[0][1].due_ms, 2))
+        == late[1:]
+    )
+    assert items.shipments_between(chain.state, "", "", late[2][1].due_ms, limit=9) == late[:2]
 
 
 def test_lots_are_listed_by_expiry(chain: SupplyHarness) -> None:

@@ -8,7 +8,8 @@ import pytest
 from chain.types import DAY_MS
 from ledger.schema.goods import HELD_EXCURSION, SupplyCapture
 from ledger.supply.queries.alerts import alerts
-from node.api.routes.stock_alerts import STOCK_ALERTS
+from ledger.supply.queries.movements import Movements
+from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import group_of, stock_list
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
@@ -209,9 +210,12 @@ class Counted(DictState):
 def test_the_list_reads_at_most_four_entries_for_each_own_lot_and_product(
     chain: SupplyHarness,
 ) -> None:
+    movements = Movements()
+
     def reads() -> int:
+        movements.recent(chain.state, "hospital", chain.timestamp_ms)
         state = Counted(chain.state.entries)
-        assert len(stock_list(state, "hospital", chain.timestamp_ms)) == 2
+        assert len(stock_list(state, "hospital", chain.timestamp_ms, movements=movements)) == 2
         return state.reads
 
     for name in "ABC":
@@ -221,14 +225,15 @@ def test_the_list_reads_at_most_four_entries_for_each_own_lot_and_product(
     assert before <= 4 * (3 + 1)
     for number in range(12):
         deliver(chain, "pharmacy", bulk(1, f"X{number}", (SMALL, LARGE, GTIN)[number % 3]))
-        assert chain.commission("manufacturer", lot="B", quantities=bulk(1, "B")).ok
-        assert chain.ship("manufacturer", "hospital", quantities=bulk(1, "B")).ok
+        deliver(chain, "hospital", bulk(1, "B"))
     assert reads() == before
 
 
 def test_alerts_reach_only_the_members_that_can_act_on_them(chain: SupplyHarness) -> None:
     def raised(who: str) -> dict[str, tuple[str, ...]]:
-        found = alerts(chain.state, who, chain.timestamp_ms, 99, more=STOCK_ALERTS).alerts
+        found = alerts(
+            chain.state, who, chain.timestamp_ms, 99, more=stock_alerts(Movements())
+        ).alerts
         ours = [each for each in found if each.kind.startswith(("stock.", "notice."))]
         assert len({each.kind for each in ours}) == len(ours)
         return {each.kind: (each.subject, *each.details) for each in ours}
@@ -254,3 +259,22 @@ def test_alerts_reach_only_the_members_that_can_act_on_them(chain: SupplyHarness
     assert raised("wholesaler") == raised("pharmacy") == {}
     chain.pass_time(7 * DAY_MS)
     assert raised("hospital") == {}
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_use_counts_on_the_day_of_the_event(chain: SupplyHarness, order: int) -> None:
+    deliver(chain, "hospital", bulk(1_000))
+
+    def give(count: int, days_ago: int) -> SupplyCapture:
+        fields: dict[str, Any] = {"event_time_ms": chain.timestamp_ms - days_ago * DAY_MS}
+        event = chain.event(
+            "object", "OBSERVE", "dispensing", quantities=bulk(count), tag=TAG, **fields
+        )
+        assert chain.capture("hospital", event).ok
+        return event
+
+    for days_ago in range(20)[::order]:
+        give(10, days_ago)
+    give(300, 28)
+    assert chain.declare("hospital", give(99, 25)).ok
+    assert row_of(chain, "hospital").use_per_day == 10
