@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
@@ -58,7 +59,6 @@ from ledger.codes import REJECTIONS
 from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
 from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
-from ledger.supply.queries.evidence import UNANNOUNCED
 
 _LOG: Final = logging.getLogger("medlock.client")
 INLINE_BYTES_MAX: Final = 262_144
@@ -469,16 +469,23 @@ class Client:
         members' rejected supply chain transactions since `from_height` (default: recent blocks)."""
         if from_height is None:
             from_height = max(1, (await self.get(endpoints.TIME)).height - ALERT_BLOCKS + 1)
-        found = self.pages(
-            endpoints.SUPPLY_ALERTS, "from_", from_=from_height, organization=organization
+        read = partial(self.get, endpoints.SUPPLY_ALERTS, organization=organization)
+        height, after = from_height, ""
+        pages = [await read(from_=height)]
+        while (page := pages[-1]).next_alerts or page.next:
+            following = (height, page.next_alerts) if page.next_alerts else (page.next or 0, after)
+            if following <= (height, after):
+                raise unusable("the node returned the pages of a list out of order")
+            height, after = following
+            pages.append(await read(from_=height, after=after or None))
+        # A page that continues one of the two lists repeats the other.
+        return replace(
+            page,
+            alerts=tuple(dict.fromkeys(it for each in pages for it in each.alerts)),
+            attempts=tuple(it for each in pages if not each.next_alerts for it in each.attempts),
+            from_height=from_height,
+            product_names=dict(it for each in pages for it in each.product_names.items()),
         )
-        pages = [page async for page in found]
-        attempts = tuple(attempt for page in pages for attempt in page.attempts)
-        names = {gtin: name for page in pages for gtin, name in page.product_names.items()}
-        # Like attempts, these alerts come from the blocks that a page covers, so every page counts.
-        earlier = [it for page in pages[:-1] for it in page.alerts if it.kind == UNANNOUNCED]
-        last = replace(pages[-1], alerts=(*pages[-1].alerts, *earlier))
-        return replace(last, attempts=attempts, from_height=from_height, product_names=names)
 
     async def content(
         self,

@@ -341,8 +341,6 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         when="since_ms",
         details="details",
     )
-    if result["cut"]:
-        yield "the list of alerts is truncated"
 
 
 def _format_items(items: list[str]) -> str:

@@ -389,11 +389,15 @@ class SupplyAlert(Record, frozen=True):
 class SupplyAlerts(AboutGoods, frozen=True):
     """An organization's open `alerts`, and all members' rejected supply chain transactions
     (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
-    page, or null on the last one. `cut` is true if there are too many `alerts` to list."""
+    page, or null on the last one.
+
+    The most serious alerts come first. Unless `next_alerts` is null, pass it as `after` to get more
+    of them, even if this page has none.
+    """
 
     organization: MemberId
     attempts: tuple[RejectedAttempt, ...]
     alerts: tuple[SupplyAlert, ...]
     from_height: Height
     next: Height | None
-    cut: bool
+    next_alerts: str | None

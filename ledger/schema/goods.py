@@ -645,8 +645,6 @@ PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary
 """The secret keys with which serial numbers are hashed, encrypted for each permitted member."""
 LOT: Final = Table("lot/", LotEntry, text("class"))
 """Lots, and products without lots."""
-LOT_EXPIRY: Final = Table("lot-expiry/", NumberEntry, uint64("expiry") + text("class"))
-"""Lots in order of expiry."""
 ITEM: Final = Table("item/", ItemEntry, text("item"))
 """Packs, containers and assets."""
 CONTAINER: Final = Table("container/", ContainerEntry, text("item"))

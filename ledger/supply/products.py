@@ -9,14 +9,12 @@ from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
     LOT,
-    LOT_EXPIRY,
     PARTY,
     PRODUCT,
     PRODUCT_SHARE,
     Amendment,
     Assignment,
     LotAmend,
-    NumberEntry,
     PartyEntry,
     PartyRegister,
     ProductEntry,
@@ -156,17 +154,14 @@ def amend_lot(request: Request, action: LotAmend) -> None:
     if request.member != manufacturer_of_class(state, action.lot) and not is_regulator(request):
         raise Rejected("amendment.not_permitted", "lot")
     earlier = [] if lot.amendment is None else list(lot.amendment.earlier_ms)
-    if lot.expires_ms is not None:
-        LOT_EXPIRY.put(state, lot.expires_ms, action.lot, entry=None)
-        if lot.expires_ms not in {*earlier, action.expires_ms}:
-            earlier.append(lot.expires_ms)
+    if lot.expires_ms is not None and lot.expires_ms not in {*earlier, action.expires_ms}:
+        earlier.append(lot.expires_ms)
     if len(earlier) > EARLIER_DATES_MAX:
         del earlier[1]
     amendment = Amendment(request.member, request.block.timestamp_ms, action.reason, tuple(earlier))
     LOT.put(
         state, action.lot, entry=replace(lot, expires_ms=action.expires_ms, amendment=amendment)
     )
-    LOT_EXPIRY.put(state, action.expires_ms, action.lot, entry=NumberEntry(0))
 
 
 def share_product(request: Request, action: ProductShare) -> None:

@@ -8,20 +8,16 @@ member that brings goods in from outside the consortium commissions them itself
 that.
 """
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
     ITEM,
     LOT,
-    LOT_EXPIRY,
     Content,
     History,
     ItemEntry,
     LotEntry,
-    NumberEntry,
     ProductEntry,
     Vouch,
 )
@@ -36,8 +32,6 @@ from ledger.supply.outcomes import own_lot
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.suspects import suspicions_cleared
 from ledger.supply.tallies import Tally
-
-_LISTED: Final = NumberEntry(0)
 
 
 def commission(context: EventContext) -> None:
@@ -153,7 +147,6 @@ def shrink(context: EventContext, item_class: str, pieces: Tally, loose: Tally) 
         history=context.history(item_class, lot.history),
     )
     if lot.expires_ms is not None and not shrunk.pieces and amount is None:
-        LOT_EXPIRY.put(context.state, lot.expires_ms, item_class, entry=None)
         shrunk = replace(shrunk, expires_ms=None, amendment=None)
     LOT.put(context.state, item_class, entry=shrunk)
 
@@ -239,8 +232,6 @@ class _Commissioner:
                 expires_ms = None if facts is None else facts.expires_ms
                 lot = LotEntry(None, expires_ms, None, 0, None, 0, (), NO_HISTORY)
                 self._lots[item_class] = lot
-                if expires_ms is not None:
-                    LOT_EXPIRY.put(context.state, expires_ms, item_class, entry=_LISTED)
             entry = replace(entry, lot=item_class)
             context.tally(item, entry, self._pieces)
         context.write(item, entry)
@@ -323,7 +314,6 @@ class _Commissioner:
         if expires_ms is not None and not lot.is_labeled(expires_ms):
             self._check_expiry(lot, product, expires_ms)
             lot = replace(lot, expires_ms=expires_ms)
-            LOT_EXPIRY.put(context.state, expires_ms, item_class, entry=_LISTED)
         if not (vouched or lot.from_manufacturer):
             lot = replace(lot, from_manufacturer=True, packaging=0)
         self._lots[item_class] = lot

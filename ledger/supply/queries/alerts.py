@@ -7,7 +7,7 @@ number of possible causes, so a short or empty page is not necessarily the last.
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
 from chain.types import DAY_MS
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
@@ -16,12 +16,11 @@ from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
     EXPORT,
-    HOLDING,
     LOT,
-    LOT_EXPIRY,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
+    STOCKED,
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
@@ -34,15 +33,17 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
+from ledger.schema.supply_fields import RecallClass
+from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
-from ledger.supply.naming import is_class
+from ledger.supply.naming import is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
-from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, lots_of
+from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, searched_lots
 
-ENTRIES_READ_MAX: Final = 1_000
+ENTRIES_READ_MAX: Final = 16_000
 """A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
 OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
@@ -119,7 +120,7 @@ class View(NamedTuple):
 
 Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
 Source: TypeAlias = Callable[[View, bytes], Found]
-"""A function that finds alerts, resuming after a state key."""
+"""A function that yields alerts under ascending keys, resuming after the given key."""
 
 
 def alerts(
@@ -130,14 +131,14 @@ def alerts(
     after: bytes = b"",
     more: tuple[Source, ...] = (),
 ) -> AlertPage:
-    """Returns a page of about `limit` alerts for `member`, as of the time `at_ms`.
+    """Returns a page of about `limit` alerts for `member` as of `at_ms`, most serious first.
 
     `after` is the previous page's `next` cursor. Alerts from one state entry stay on one page.
-    `more` has additional functions that yield alerts, which are listed after the built-in ones.
+    `more` has additional functions that yield alerts, which precede only upcoming expiry.
     """
-    view, found = View(state, member, at_ms), list[SupplyAlert]()
+    view, found = View(decoded(state), member, at_ms), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")
-    examined, sources = 0, (*_SOURCES, *more)
+    examined, sources = 0, (*_SOURCES, *more, _expiring)
     for number in range(first, len(sources)):
         for key, result in sources[number](view, start if number == first else b""):
             found.extend(result)
@@ -148,10 +149,15 @@ def alerts(
 
 
 def _recalls(view: View, after: bytes) -> Found:
-    for key, raw in view.state.scan(RECALL.prefix, after):
-        entry = RECALL.decode(raw)
-        if entry.closed_ms is None:
-            yield key, _of_recall(view, key, entry)
+    """Yields the alerts of open recalls, class I first."""
+    ranked = {
+        bytes([get_args(RecallClass).index(entry.recall_class)]) + recall: (recall, entry)
+        for recall, entry in RECALL.scan(view.state)
+        if entry.closed_ms is None
+    }
+    for key, (recall, entry) in sorted(ranked.items()):
+        if key > after:
+            yield key, _of_recall(view, RECALL.key(recall), entry)
 
 
 def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
@@ -213,20 +219,26 @@ def _shipments(view: View, prefix: bytes, after: bytes) -> Found:
         yield key, tuple(result)
 
 
+def _expired(view: View, after: bytes) -> Found:
+    return _by_expiry(view, after, range(view.at_ms + 1))
+
+
 def _expiring(view: View, after: bytes) -> Found:
-    """Yields the member's alerts for lots that are expired or expire within 90 days, in order of
-    expiry, resuming after the state key `after`."""
-    end = LOT_EXPIRY.key(view.at_ms + 90 * DAY_MS + 1, "")
-    for key, _ in view.state.scan(LOT_EXPIRY.prefix, after):
-        if key >= end:
-            return
-        start = len(LOT_EXPIRY.prefix)
-        expires_ms = int.from_bytes(key[start : start + TIME_BYTES], "big")
-        lot = key[start + TIME_BYTES :].decode("ascii")
-        held = HOLDING.get(decoded(view.state), lot, view.member)
-        entry = None if held is None else LOT.get(decoded(view.state), lot)
-        alert = SupplyAlert(_expiry(expires_ms - view.at_ms), lot, expires_ms, ())
-        yield key, () if entry is None or entry.is_packaging else (alert,)
+    return _by_expiry(view, after, range(view.at_ms + 1, view.at_ms + 90 * DAY_MS + 1))
+
+
+def _by_expiry(view: View, after: bytes, period_ms: range) -> Found:
+    """Yields alerts for the lots in the member's stock that expire in a period, earliest first."""
+    prefix, lots = STOCKED.prefix_for(view.member), []
+    for key, _ in view.state.scan(prefix):
+        name = key[len(prefix) :].decode("ascii")
+        lot = LOT.get(decoded(view.state), name)
+        assert lot is not None, "a stocked lot is missing from the state"
+        if lot.expires_ms is not None and lot.expires_ms in period_ms and not lot.is_packaging:
+            lots.append((lot.expires_ms, name))
+    for expires_ms, name in sorted(lots):
+        if (key := time_bytes(expires_ms) + name.encode()) > after:
+            yield key, (SupplyAlert(_expiry(expires_ms - view.at_ms), name, expires_ms, ()),)
 
 
 def _expiry(left_ms: int) -> SupplyAlertKind:
@@ -308,11 +320,8 @@ def _has(view: View, subject: str) -> bool:
     if not is_class(subject):
         found = custody_of(decoded(view.state), subject)
         return found is not None and found.status == "active" and found.custodian == view.member
-    held = (
-        HOLDING.get(decoded(view.state), lot, view.member)
-        for lot in islice(lots_of(view.state, (subject,)), LOTS_READ_MAX)
-    )
-    return any(each is not None for each in held)
+    key = STOCKED.key(view.member, subject)
+    return any(view.state.scan(key)) if is_product(subject) else view.state.get(key) is not None
 
 
 def _is_involved(view: View, item: str) -> bool:
@@ -330,14 +339,14 @@ def _is_involved(view: View, item: str) -> bool:
 
 _SOURCES: Final[tuple[Source, ...]] = (
     _recalls,
-    _outgoing,
-    _incoming,
-    _expiring,
-    _quarantines,
-    _excursions,
     _suspects,
-    _verifications,
+    _excursions,
+    _quarantines,
     _claims,
+    _expired,
+    _verifications,
+    _incoming,
+    _outgoing,
 )
-"""The functions that find each kind of alert, in the order that alerts are listed. Page cursors
+"""The functions that find each kind of alert, from the most to the least serious. Page cursors
 store an index into this tuple. `alerts` expects recalls to be first."""

@@ -52,7 +52,6 @@ from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, evidence_in
 from ledger.supply.queries.inventory import lots_of
-from ledger.supply.queries.movements import Movements
 from ledger.supply.queries.stocks import Stock, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
 from node.api.auth.access import COMMON_DATA, Scope
@@ -76,11 +75,8 @@ from node.api.server.routing import Router
 from storage.protocols import StateSnapshot, Store
 
 ROUTES: Final = Router()
-ALERTS_LISTED_MAX: Final = 200
+ALERTS_LISTED_MAX: Final = 1_000
 OUTCOMES_LISTED_MAX: Final = 1_000
-ALERT_PAGES_MAX: Final = 16
-"""The maximum number of pages of alerts, even empty ones, that one request reads. If there are
-more, the response marks its list of alerts as truncated."""
 BLOCKS_MAX: Final = 1_000
 """The maximum number of blocks that one API response scans for rejected supply chain
 transactions."""
@@ -462,6 +458,7 @@ async def list_verifications(call: Call) -> Page[Any]:
     endpoints.SUPPLY_ALERTS,
     COMMON_DATA,
     number("from", 0, 2**63 - 1, "the first height to search for rejected attempts", 0),
+    named("after", matching("([0-9a-f]{2}){1,512}"), "the previous page's `next_alerts`"),
     ORGANIZATION,
 )
 async def list_supply_alerts(call: Call) -> SupplyAlerts:
@@ -474,7 +471,10 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
     )
 
     def read(state: StateSnapshot) -> SupplyAlerts:
-        alerts, cut = _open_alerts(state, member, call.next_block_ms(state), call.api.movements)
+        after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
+        of_stock = stock_alerts(call.api.movements)
+        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock)
+        alerts = tuple(SupplyAlert(*each) for each in page.alerts)
         attempts: list[RejectedAttempt] = []
         height, end = max(first, 1), min(first + BLOCKS_MAX, state.header.height + 1)
         while height < end and len(attempts) < ATTEMPTS_MAX:
@@ -482,9 +482,11 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
             height += 1
         height = min(height, end)
         following = height if height <= tip_header(store).height else None
-        alerts += _unannounced(state, member, attempts)
+        more = None if page.next is None else page.next.hex()
+        if more is None:
+            alerts += _unannounced(state, member, attempts)
         attempts = [each for each in attempts if each.kind != UNANNOUNCED]
-        return SupplyAlerts(member, tuple(attempts), alerts, first, following, cut)
+        return SupplyAlerts(member, tuple(attempts), alerts, first, following, more)
 
     return await read_state(call, read)
 
@@ -495,23 +497,6 @@ async def requested_organization(call: Call) -> str:
     member: str = call.arguments["organization"] or call.authenticated.member
     entry = await read_state(call, lambda state: queries.organization(state, member))
     return or_404(entry, "organization", "query.organization").id
-
-
-def _open_alerts(
-    state: StateSnapshot, member: str, now_ms: int, movements: Movements
-) -> tuple[tuple[SupplyAlert, ...], bool]:
-    """Returns `member`'s open alerts about goods and stock, and whether the list is truncated."""
-    found: list[SupplyAlert] = []
-    after, more = b"", stock_alerts(movements)
-    for _ in range(ALERT_PAGES_MAX):
-        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, more)
-        found += [SupplyAlert(*each) for each in page.alerts]
-        if page.next is None:
-            return tuple(found), False
-        if len(found) >= ALERTS_LISTED_MAX:
-            break
-        after = page.next
-    return tuple(found), True
 
 
 def _unannounced(

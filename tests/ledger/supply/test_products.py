@@ -8,7 +8,6 @@ from chain.errors import InvalidMessage
 from client.epcis.keys import KEYS
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
-    LOT_EXPIRY,
     PRODUCT_SHARE,
     LotAmend,
     PartyRegister,
@@ -201,8 +200,6 @@ def test_extended_lot_is_dispensed_after_its_printed_date(chain: SupplyHarness, 
     assert chain.commission("manufacturer", pack("3"), expires_ms=later_ms) == OK
     other = chain.commission("manufacturer", pack("4"), expires_ms=printed_ms + 1)
     assert other.code == "supply.lot_expiry_differs"
-    indexed = [key for key, _ in chain.state.scan(LOT_EXPIRY.prefix)]
-    assert indexed == [LOT_EXPIRY.key(later_ms, lot())]
 
 
 def test_lot_keeps_its_first_date_through_any_number_of_amendments(chain: SupplyHarness) -> None:

@@ -19,14 +19,13 @@ const GOODS_SHOWN = 3;
 /** @param {PageProps} props */
 export default function Alerts({ session }) {
   const load = useLoad(() => alertsFor(session), [], EVERY_MS);
-  const { reasons = [], node = [], votes = [], goods = [], attempts = [], cut } = load.data ?? {};
+  const { reasons = [], node = [], votes = [], goods = [], attempts = [] } = load.data ?? {};
   return html`<${Page}
     title=${t("network.alerts.title")}
     load=${load}
     answer=${t("network.alerts.answer", { count: [reasons, node, votes, goods].flat().length })}
   >
     <${Reasons} reasons=${reasons} />
-    ${cut && html`<p class="notice warning">${t("network.alerts.cut")}</p>`}
     ${Object.entries({ node, votes, goods, attempts }).map(
       ([group, alerts]) =>
         alerts.length > 0 &&
@@ -49,20 +48,7 @@ async function alertsFor(session) {
     session.get("/v1/status"),
     proposalsFor(session),
   ]);
-  /** @type {{alerts: any[], attempts: any[], cut: boolean, next: number | null}} */
-  let found = {
-    alerts: [],
-    attempts: [],
-    cut: false,
-    next: Math.max(0, status.height - BLOCKS_BACK + 1),
-  };
-  while (found.next !== null && found.next <= status.height) {
-    const page = await session.get(`/v1/supply/alerts?from=${found.next}`);
-    // Like attempts, these alerts come from the blocks of each page.
-    const earlier = found.alerts.filter((each) => each.kind === UNANNOUNCED);
-    const attempts = found.attempts.concat(page.attempts).slice(-ATTEMPTS_SHOWN);
-    found = { ...page, alerts: page.alerts.concat(earlier), attempts };
-  }
+  const found = await supplyAlerts(session, Math.max(0, status.height - BLOCKS_BACK + 1));
   return {
     reasons: status.reasons,
     node: nodeAlerts(session, status),
@@ -77,8 +63,29 @@ async function alertsFor(session) {
       text: t(`network.alerts.${kind}`, { who: session.nameOf(organization) }),
       about: `${dateTime(timestamp_ms)} · ${someOf(things)}`,
     })),
-    cut: found.cut,
   };
+}
+
+/**
+ * Returns all open alerts, most serious first, and the latest attempts since the height `from`.
+ * @param {Session} session @param {number | null} from
+ */
+async function supplyAlerts(session, from) {
+  const alerts = new Map();
+  /** @type {any[]} */
+  let attempts = [];
+  let after = "";
+  while (from !== null) {
+    const page = await session.get(`/v1/supply/alerts?from=${from}${after}`);
+    // A page that continues one of the two lists repeats the other.
+    for (const each of page.alerts) alerts.set(JSON.stringify(each), each);
+    if (page.next_alerts) after = `&after=${page.next_alerts}`;
+    else {
+      attempts = attempts.concat(page.attempts).slice(-ATTEMPTS_SHOWN);
+      from = page.next;
+    }
+  }
+  return { alerts: [...alerts.values()], attempts };
 }
 
 /** @param {string[]} names */

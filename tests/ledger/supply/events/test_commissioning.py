@@ -4,7 +4,7 @@ import pytest
 
 from chain.block import OK, Result
 from chain.errors import InvalidMessage
-from ledger.schema.goods import LOT_EXPIRY, ProductRegister
+from ledger.schema.goods import ProductRegister
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.queries import items
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness, groups, lot, pack, quantities
@@ -45,7 +45,6 @@ def test_lot_records_its_pieces_and_expiry(chain: SupplyHarness) -> None:
     entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.gtin, entry.pieces, entry.expires_ms) == (GTIN, 2, expires_ms)
-    assert LOT_EXPIRY.key(expires_ms, lot()) in chain.state.entries
     assert entry.history.events == (1, 2)
     assert chain.commission("manufacturer", pack("3"), expires_ms=expires_ms + 1) == Result(
         "supply.lot_expiry_differs", "actions[0].lot.expires_ms"

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.types import DAY_MS
-from ledger.schema.goods import LOT_EXPIRY
 from ledger.schema.supply_fields import RECEIPTS_MAX, LotFacts
 from ledger.supply.queries import items
 from tests.ledger.harness import person
@@ -240,7 +239,6 @@ def test_reversed_commissioning_can_be_repeated(chain: SupplyHarness) -> None:
     entry = items.lot(chain.state, lot())
     assert entry is not None
     assert (entry.pieces, entry.amount, entry.unit, entry.expires_ms) == (0, None, None, None)
-    assert LOT_EXPIRY.key(expires_ms, lot()) not in chain.state.entries
     assert chain.ship("manufacturer", "rival", PACKS[0]).code == "supply.unknown_item"
     assert chain.commission("rival", PACKS[0]).code == "supply.not_manufacturer"
     assert chain.commission("manufacturer", *PACKS, expires_ms=expires_ms + 1) == OK

@@ -22,6 +22,7 @@ from tests.ledger.supply.quality_harness import (
     verification_response,
 )
 from tests.ledger.supply.queries.distribution import PACKS, spread
+from tests.ledger.supply.stock_harness import SMALL, register_group
 
 
 def alerts_for(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[SupplyAlert]:
@@ -171,3 +172,24 @@ def test_recall_with_too_many_lots_alerts_everyone(
     spread(chain)
     chain.submit("manufacturer-admin", recall("01/09521141012345"))
     assert kinds(chain, "rival") == ["recall.unclear"]
+
+
+def test_the_most_serious_alerts_come_first(chain: SupplyHarness) -> None:
+    register_group(chain)
+    for name, days in {"a": 80, "b": 20, "c": 1, "d": 400}.items():
+        expires_ms = chain.timestamp_ms + days * DAY_MS
+        assert chain.commission(
+            "manufacturer", pack(name, SMALL), lot=name, expires_ms=expires_ms
+        ).ok
+    assert chain.ship(
+        "manufacturer", "wholesaler", pack("d", SMALL), due_ms=chain.timestamp_ms + 60_000
+    ).ok
+    recalls = [recall(lot("a", SMALL), name=each, recall_class=each) for each in ("I", "II", "III")]
+    holds = (quarantine(lot("b", SMALL)), suspect_report(pack("b", SMALL)))
+    assert chain.submit("manufacturer-admin", *holds, *reversed(recalls)).ok
+    found = alerts_for(chain, "manufacturer", 2 * DAY_MS)
+    assert [each.subject for each in found[:3]] == [each.recall.hex() for each in recalls]
+    assert [each.kind for each in found[3:]] == [
+        *("suspect", "quarantine", "lot.expired", "shipment.overdue"),
+        *("lot.expires_within_30_days", "lot.expires_within_90_days"),
+    ]

@@ -98,6 +98,7 @@ PATHS = [
     (f"/v1/recalls/{NONE}/dispensings?organization=A%20b", "query.organization"),
     (f"/v1/recalls/{NONE}/dispensings?limit=201", "query.limit"),
     (f"/v1/verifications?limit={MARK}", "query.limit"),
+    ("/v1/supply/alerts?after=abc", "query.after"),
     ("/v1/supply/alerts?from=-1", "query.from"),
     ("/v1/supply/alerts?organization=A%20b", "query.organization"),
 ]

@@ -1,0 +1,28 @@
+"""`medlock supply alerts` against one validator."""
+
+from pathlib import Path
+
+import pytest
+
+from node.api.routes.supply import ALERTS_LISTED_MAX
+from testnet.goods import events, names
+from tests.cli.member_commands import settings
+from tests.cli.supply_commands import PRODUCT, SupplyCommands, serve_supply_node
+from tests.cli.terminal import Terminal
+
+AT_MS = 1_700_000_000_000
+
+
+def test_every_alert_is_listed_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    lots = [names.lot(PRODUCT, f"L{number:04}") for number in range(ALERTS_LISTED_MAX + 10)]
+    with serve_supply_node(tmp_path) as (command_node, address), settings(tmp_path, address):
+        cli = SupplyCommands(Terminal(capsys), tmp_path, command_node)
+        cli.register()
+        made = [events.making("manufacturer", lot, "1", "", "2024-01-31", AT_MS) for lot in lots]
+        for start in range(0, len(made), 50):
+            cli.capture("manufacturer", *made[start : start + 50])
+        (pack,) = cli.commission()
+        cli.ok("supply", "suspect", "report", pack, "--reason", "stolen", "--as", "manufacturer")
+        first, *others = cli.ok("supply", "alerts", "--as", "manufacturer")["alerts"]
+    assert first["kind"] == "suspect"
+    assert [each["subject"] for each in others] == lots
