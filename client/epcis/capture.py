@@ -5,6 +5,7 @@ nothing is saved between attempts (ADR 0008). All I/O goes through a `Ledger`.
 """
 
 import re
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -12,7 +13,7 @@ from functools import partial
 from hmac import compare_digest
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from msgspec import structs
+from msgspec import msgpack, structs
 
 from chain.codec import Codec
 from chain.errors import InvalidMessage, MedlockError, Rejected
@@ -22,18 +23,19 @@ from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import parse_document
 from client.epcis.events import Event
-from client.epcis.faults import Fault, InvalidDocument
+from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
+from client.epcis.parts import parts_of
 from client.epcis.planning import (
     BEHIND,
     EVENT_LIST,
+    EVENT_TOO_LARGE,
     CaptureOptions,
     CaptureTooLarge,
     PlannedEvent,
     plan,
     recordings,
-    transactions,
 )
 from client.event_capture import (
     EVENTS_MAX,
@@ -62,7 +64,8 @@ EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
 _STALE_KEY: Final = ("category.epoch_", "category.already_open")
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
-_FEWER: Final = "split the document, or post it with GS1-Capture-Error-Behaviour: proceed"
+_RESERVE: Final = 8
+"""Events leave an eighth of a transaction free for new keys and a supplier's file."""
 
 
 class Owners(NamedTuple):
@@ -168,7 +171,8 @@ class Outcome:
 @dataclass(slots=True, repr=False)
 class _Pending:
     """An event with what the ledger knows about it. An error declaration `corrects` the event with
-    that ledger key. `addressed_ms` is when a destination GLN last got a new owner."""
+    that ledger key. `addressed_ms` is when a destination GLN last got a new owner. `weight` and
+    `size`, in bytes, are those of its action."""
 
     planned: PlannedEvent
     event: Event
@@ -178,6 +182,9 @@ class _Pending:
     corrects: bytes | None = None
     addressed_ms: int = 0
     captured: Captured | None = None
+    weight: int = 0
+    size: int = 0
+    must_be_first: bool = False
 
     @property
     def readers(self) -> Readers | None:
@@ -198,7 +205,12 @@ async def read_document(
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
     `InvalidDocument` or `CaptureTooLarge`."""
-    document = await ledger.in_thread(partial(parse_document, raw))
+    try:
+        document = await ledger.in_thread(partial(parse_document, raw))
+    except InvalidDocument as error:
+        if error.code != TOO_MANY_EVENTS:
+            raise
+        raise CaptureTooLarge(error.code, error.cause, "split the document", EVENT_LIST) from None
     if not document.events:
         fault = Fault("epcis.no_event", EVENT_LIST, "expected at least one event")
         raise InvalidDocument((fault,))
@@ -220,33 +232,27 @@ async def read_document(
 
 
 async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
-    """Raises `CaptureFailed` ahead of `capture_events` if `events` are too large, or need a product
-    key that the wallet lacks."""
+    """Raises `CaptureFailed` ahead of `capture_events` if an event is too large, or needs a
+    product key that the wallet lacks."""
     try:
-        for step in transactions(events):
-            await _prepare(ledger, step)
+        await _transactions(ledger, events)
     except CaptureFailed as failure:
         failure.recorded = await _substitute(ledger, events, failure.code)
         raise
 
 
 async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outcome:
-    """Commits those of `events` that are not on the chain yet, and stops at the first transaction
-    that is rejected. A contested intake is recorded to its end. Only errors such as a timeout are
-    raised. After one, call it again."""
+    """Commits those of `events` that are not on the chain yet. If they fit in one transaction and
+    none is `stepwise`, it commits all or none. Otherwise, it stops at the first rejected event.
+    A contested intake is recorded to its end. Only errors such as a timeout are raised. After one,
+    call it again."""
     outcome, first = Outcome(), events[0]
-    for step in transactions(events):
-        try:
-            outcome.captured += await _commit(ledger, with_file(events, step))
-        except CaptureFailed as failure:
-            if failure.code == CONTESTED and first.record is not None:
-                failure.recorded = True
-                outcome.failure = outcome.failure or failure
-                continue
-            rejected = events[len(outcome.captured) :]
-            failure.recorded = await _substitute(ledger, rejected, failure.code)
-            outcome.failure = failure
-            break
+    try:
+        await _commit_all(ledger, events, outcome)
+    except CaptureFailed as failure:
+        rejected = events[len(outcome.captured) :]
+        failure.recorded = await _substitute(ledger, rejected, failure.code)
+        outcome.failure = failure
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
     return outcome
@@ -278,6 +284,54 @@ async def postpone(ledger: Ledger, events: Sequence[PlannedEvent], item: str) ->
     return Outcome(failure=failure)
 
 
+async def _commit_all(ledger: Ledger, events: Sequence[PlannedEvent], outcome: Outcome) -> None:
+    """Adds `events` to `outcome` as they are committed. Raises the failure that stops them."""
+    steps = deque(await _transactions(ledger, events) if len(events) > 1 else [events])
+    is_atomic = len(steps) == 1 and not any(each.stepwise for each in events)
+    stopped = None
+    while steps:
+        step = with_file(events, steps.popleft())
+        try:
+            outcome.captured += await _commit(ledger, step)
+        except CaptureFailed as failure:
+            if failure.code != CONTESTED or events[0].record is None:
+                # The rejected event is not sent again, since members would see a second attempt.
+                before = step[: step.index(failure.event)] if failure.event else []
+                stopped, steps = failure, deque([before] if before and not is_atomic else [])
+            elif len(step) > 1:
+                steps.extendleft([each] for each in reversed(step))
+            else:
+                failure.recorded = True
+                outcome.failure = outcome.failure or failure
+    if stopped is not None:
+        raise stopped
+
+
+async def _transactions(
+    ledger: Ledger, events: Sequence[PlannedEvent]
+) -> list[Sequence[PlannedEvent]]:
+    """Divides `events` into as few transactions as possible, keeping their order."""
+    limits = await ledger.parameters()
+    weight_max, bytes_max, actions_max = (
+        each - each // _RESERVE
+        for each in (
+            limits.transaction_weight_max,
+            limits.transaction_bytes_max,
+            min(limits.actions_max, limits.attachments_max),
+        )
+    )
+    steps, weight, size = [list[PlannedEvent]()], 0, 0
+    for start in range(0, len(events), EVENTS_MAX):
+        for each in await _prepare(ledger, events[start : start + EVENTS_MAX]):
+            event, weight, size = each.planned, weight + each.weight, size + each.size
+            is_full = len(steps[-1]) == min(EVENTS_MAX, actions_max)
+            if is_full or weight > weight_max or size > bytes_max or each.must_be_first:
+                steps.append([])
+                weight, size = each.weight, each.size
+            steps[-1].append(event)
+    return [each for each in steps if each]
+
+
 async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> bool:
     """Commits substitutes for `events`, which were rejected with `code`, so that a recall still
     finds their goods. Returns whether any substitute is on the chain."""
@@ -288,11 +342,20 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
         if options and event.binding and await is_captured(ledger, [event]):
             continue
         for substitute in options:
-            with suppress(CaptureFailed):  # The caller reports the original failure.
-                await _commit(ledger, [substitute])
+            if await _commit_parts(ledger, substitute):
                 recorded = True
                 break
     return recorded
+
+
+async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:
+    """Commits each part of `substitute` that the ledger accepts, and returns whether any was."""
+    committed = []
+    for part_id, document in await ledger.in_thread(lambda: list(parts_of(substitute.parsed()))):
+        part = structs.replace(substitute, id=part_id, document=document)
+        with suppress(CaptureFailed):  # The caller reports the original failure.
+            committed += await _commit(ledger, [part])
+    return bool(committed)
 
 
 async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captured]:
@@ -315,10 +378,7 @@ async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captur
 
 
 async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pending]:
-    """Looks up what `events` need, and checks that they fit in one transaction."""
-    if len(events) > EVENTS_MAX:
-        cause = f"the document has more than {EVENTS_MAX} events"
-        raise CaptureFailed(CaptureTooLarge("epcis.too_many_events", cause, _FEWER, EVENT_LIST))
+    """Looks up what `events` need, and checks that each fits in a transaction."""
     parsed = await ledger.in_thread(lambda: [each.parsed() for each in events])
     owners, product_keys = await ledger.owners(parsed), await ledger.product_keys(parsed)
     maximum = (await ledger.parameters()).transaction_weight_max
@@ -329,34 +389,32 @@ async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pend
             _Pending(planned, event, owners.parties, keys, readers_of(event, member, *owners))
             for planned, event, keys in zip(events, parsed, product_keys, strict=True)
         ]
-        weight = sum(_weight(each, maximum) for each in pending)
-        if weight > maximum:
-            cause = (
-                f"the events could cause {weight} ledger writes, which exceeds "
-                f"transaction_weight_max ({maximum})"
-            )
-            raise CaptureFailed(CaptureTooLarge("epcis.too_heavy", cause, _FEWER, EVENT_LIST))
+        for each in pending:
+            each.weight, each.size = _weight_and_size(each, maximum)
+            # A return is checked against the exports and returns that are already committed.
+            each.must_be_first = each.planned.stepwise and is_return(each.planned)
         return pending
 
     return await ledger.in_thread(checked)
 
 
-def _weight(each: _Pending, maximum: int) -> int:
+def _weight_and_size(each: _Pending, maximum: int) -> tuple[int, int]:
     try:
-        weight = weight_of(each.action())
+        action = each.action()
     except InvalidMessage as error:
         if error.code == "facts.too_many":
-            raise event_too_large(each.planned, error.cause) from None
-        return 0  # The error is reported when the event is written, like a rejection.
-    if weight > maximum:
-        raise event_too_large(each.planned, "the event changes too much for one ledger transaction")
-    return weight
+            raise _too_large(each.planned, error.cause) from None
+        return 0, 0  # The error is reported when the event is written, like a rejection.
+    if (weight := weight_of(action)) > maximum:
+        raise _too_large(each.planned, "the event changes too much for one ledger transaction")
+    return weight, len(msgpack.encode(action))
 
 
-def event_too_large(event: PlannedEvent, cause: str) -> CaptureFailed:
+def _too_large(event: PlannedEvent, cause: str) -> CaptureFailed:
     """Returns the error for an event that does not fit in one transaction."""
     fix = f"split the event into several with at most {NAMES_MAX:,} individual items each"
-    return CaptureFailed(CaptureTooLarge("epcis.event_too_large", cause, fix), event)
+    fix += ", or name a container without listing its contents"
+    return CaptureFailed(CaptureTooLarge(EVENT_TOO_LARGE, cause, fix), event)
 
 
 async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending]:

@@ -16,7 +16,14 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client import fhir_json
 from client.epcis.events import Event, EventType
-from client.epcis.faults import Fault, Faults, InvalidDocument, as_pointer, child_pointer
+from client.epcis.faults import (
+    TOO_MANY_EVENTS,
+    Fault,
+    Faults,
+    InvalidDocument,
+    as_pointer,
+    child_pointer,
+)
 from client.epcis.master_data import ProductData, read_products
 from client.epcis.reader import FieldReader
 from client.epcis.validation import FIELDS, read_event
@@ -24,8 +31,8 @@ from client.epcis.vocabulary import CBV_WEB, GS1_WEB_20, MEASUREMENT_TYPES
 from client.epcis.xml import XmlDocument, is_xml
 from client.fhir_json import Value
 
-DOCUMENT_BYTES_MAX: Final = 8 << 20
-EVENTS_MAX: Final = 1_000
+DOCUMENT_BYTES_MAX: Final = 16 << 20
+EVENTS_MAX: Final = 10_000
 CONTEXTS_MAX: Final = 32
 """Maximum number of JSON-LD contexts in effect at any point in a document."""
 PREFIXES_MAX: Final = 256
@@ -110,7 +117,7 @@ def parse_document(raw: bytes) -> Document:
     Raises `InvalidDocument` with all errors found.
     """
     if len(raw) > DOCUMENT_BYTES_MAX:
-        cause = f"the document is larger than {DOCUMENT_BYTES_MAX} bytes"
+        cause = f"the document is larger than {DOCUMENT_BYTES_MAX} bytes; split it"
         code = "xml.too_large" if is_xml(raw) else "json.too_large"
         raise InvalidDocument((Fault(code, "", cause),))
     return _from_xml(raw) if is_xml(raw) else _from_json(raw)
@@ -206,7 +213,7 @@ def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, s
     if "event" in body:
         return [(body["event"], "/epcisBody/event")]
     reader.require(body, "/epcisBody", "eventList")
-    return list(reader.items(body.get("eventList", []), "/epcisBody/eventList", EVENTS_MAX))
+    return _event_list(reader, body.get("eventList", []), "/epcisBody/eventList")
 
 
 def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
@@ -219,7 +226,14 @@ def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, st
         part, at = reader.object(part[name], f"{at}/{name}"), f"{at}/{name}"
         reader.known_fields(part, at, fields, extensible=True)
         reader.require(part, at, fields[0])
-    return list(reader.items(part.get("eventList", []), f"{at}/eventList", EVENTS_MAX))
+    return _event_list(reader, part.get("eventList", []), f"{at}/eventList")
+
+
+def _event_list(reader: FieldReader, listed: Value, at: str) -> list[tuple[Value, str]]:
+    if isinstance(listed, list) and len(listed) > EVENTS_MAX:
+        reader.faults.add(TOO_MANY_EVENTS, at, f"the document has over {EVENTS_MAX} events")
+        return []
+    return list(reader.items(listed, at, EVENTS_MAX))
 
 
 def _events(faults: Faults, listed: list[tuple[Value, str]], outer: _Context) -> tuple[Event, ...]:

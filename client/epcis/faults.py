@@ -9,6 +9,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage
 
+TOO_MANY_EVENTS: Final = "epcis.too_many_events"
 FAULTS_MAX: Final = 32
 
 _PLAIN_NAME: Final = re.compile(r"@?[A-Za-z_][A-Za-z0-9_.-]{0,39}(:[A-Za-z0-9_.-]{1,40})?\Z")

@@ -130,7 +130,7 @@ def addressed(
         if receiver is None:
             found[position] = replace(each, visibility="parties", is_export=True)
     if sum(each.is_export or each.vouched for each in found) > 1 and any(map(is_return, found)):
-        # Commit one at a time, because a return is checked against the exports on the chain.
+        # A return starts a new transaction, because it is checked against the chain.
         return tuple(replace(each, stepwise=True) for each in found)
     return tuple(found)
 

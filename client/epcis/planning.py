@@ -1,7 +1,7 @@
 """Plans the capture of an EPCIS document, for both the gateway and the command line.
 
-The plan says which events are captured, in which order and in which transactions, and which
-substitute events are captured if the ledger rejects them. The module does no I/O.
+The plan says which events are captured, in which order, and which substitute events are captured
+if the ledger rejects them. The module does no I/O.
 """
 
 from collections import Counter
@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import Annotated, Final, cast
-from uuid import NAMESPACE_URL, uuid5
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -20,37 +19,29 @@ from chain.types import Milliseconds, RecordId, Unsigned
 from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Action, Event, EventType
+from client.epcis.events import Event
 from client.epcis.facts import capture_of, is_adverse, step_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Kind
-from client.event_capture import Visibility, standalone
+from client.epcis.parts import derived_id, is_divided, parts_of
+from client.event_capture import Visibility
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
-from ledger.schema.supply_fields import NAMES_MAX, NO_PATIENT, QUANTITIES_MAX, DispenseTag
+from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.steps import DISPENSING_STEPS
 
 EVENT_LIST: Final = "/epcisBody/eventList"
-PART_ITEMS: Final = 1_000
-"""The number of items in each part when a large event is split. It leaves room for the event's
-quantities and sensor readings within a transaction's weight limit."""
-PLAN_BYTES_MAX: Final = 8 << 20
+PLAN_BYTES_MAX: Final = 32 << 20
 """The maximum total size of a document's events, each including its JSON-LD contexts."""
 
-_ITEM_LISTS: Final = ("epcList", "childEPCs", "inputEPCList", "outputEPCList")
-_AMOUNT_LISTS: Final = (
-    "quantityList",
-    "childQuantityList",
-    "inputQuantityList",
-    "outputQuantityList",
-)
+EVENT_TOO_LARGE: Final = "epcis.event_too_large"
 BEHIND: Final = "capture.behind"
 """The code for an event that was not tried, because an earlier one about its goods is waiting."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
-_ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY)
+_ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY, EVENT_TOO_LARGE)
 """The prefixes of the error codes that concern an event's content, not its sender's permissions."""
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
@@ -94,8 +85,8 @@ class PlannedEvent(Redacted, frozen=True):
 
     `index` is its position in the submitted document, and `document` is its self-contained JSON.
     `tags` are its patient tags. Tags depend on the event's ID, so `fallback_tags` replace them if
-    that ID is taken and another is used. If any event is `stepwise`, each event of the document
-    gets its own transaction. `vouched` marks goods from outside the consortium. The first event of
+    that ID is taken and another is used. If any event is `stepwise`, the document is captured up
+    to its first rejection. `vouched` marks goods from outside the consortium. The first event of
     an intake carries the supplier's original `file` and the ID of the `record` that will store it.
     """
 
@@ -161,7 +152,7 @@ def plan(
     events: Sequence[Event], options: CaptureOptions, wallet: Wallet
 ) -> tuple[PlannedEvent, ...]:
     """Prepares the `events` of an EPCIS document for capture. Drops duplicates, sorts the events
-    into the order in which they take effect, and splits those with too many items.
+    into the order in which they take effect, and divides those that are too large.
 
     `wallet` has the keys for patient tags, the oldest last (`without_pending_organization_keys`).
     Raises `InvalidDocument` if different events have the same ID, or `CaptureTooLarge` if their
@@ -171,7 +162,8 @@ def plan(
     size = 0
     for index, event in _in_order(events):
         declaration = canonical(event.raw.get("errorDeclaration"))
-        for event_id, document in _parts(event):
+        stepwise = is_divided(event)
+        for event_id, document in parts_of(event):
             size += len(document)
             if size > PLAN_BYTES_MAX:  # A large context is copied into every event.
                 raise CaptureTooLarge(
@@ -187,7 +179,7 @@ def plan(
                 options.binding,
                 options.visibility,
                 (NO_PATIENT,) if options.no_patient else (),
-                stepwise=_is_oversized(event),
+                stepwise=stepwise,
                 due_ms=options.due_ms,
                 place=event.place,
             )
@@ -203,17 +195,6 @@ def plan(
     return tuple(found.values())
 
 
-def transactions(events: Sequence[PlannedEvent]) -> list[Sequence[PlannedEvent]]:
-    """Splits planned `events` into groups, each of which is captured in one transaction.
-
-    A capture stops at the first transaction that the ledger rejects, and continues from there when
-    the document is sent again.
-    """
-    if any(each.stepwise for each in events):
-        return [[each] for each in events]
-    return [events]
-
-
 def recordings(
     event: PlannedEvent, code: str, parties: Mapping[str, str], now_ms: int
 ) -> tuple[PlannedEvent, ...]:
@@ -224,9 +205,9 @@ def recordings(
     one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
     whose ID derives from the content.
 
-    If a report of temperatures or of unusable goods was rejected because of one item or a future
-    date, the result is one binding observation of the goods. For other events, for intakes, and if
-    the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
+    If a report of temperatures or of unusable goods was rejected because of one item, its size or
+    its date, the result is one binding observation of the goods. For other events, for intakes, and
+    if the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
     """
     parsed = event.parsed()
     is_given = step_of(parsed.biz_step) in DISPENSING_STEPS
@@ -240,7 +221,7 @@ def recordings(
         is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
         is_report = event.binding and parsed.error_declaration is None
         is_report = is_report and (is_measured or is_adverse(parsed))
-        is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND}
+        is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND, EVENT_TOO_LARGE}
         return (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     if parsed.error_declaration is not None and code != "supply.unknown_event":
         return ()  # The event that this error declaration corrects is not a recording.
@@ -264,7 +245,7 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
     in the member's custody. Otherwise, the new event repeats the temperature readings, so that
     the ledger checks them against the product's limits.
     """
-    raw, event_id = parsed.raw, _derived_id(_fallback_id(event), "holding")
+    raw, event_id = parsed.raw, derived_id(_fallback_id(event), "holding")
 
     def listed(*names: str) -> list[Value]:
         return [each for name in names for each in cast("list[Value]", raw.get(name, []))]
@@ -318,11 +299,7 @@ def _fallback_id(event: PlannedEvent) -> str:
     oldest organization key, so that the ID stays the same when the organization gets a new key.
     """
     patient = b"".join(event.tags[-1:]).hex()
-    return _derived_id(event.id, f"{event_identity(event.document).event} {patient}")
-
-
-def _derived_id(event_id: str, label: str) -> str:
-    return uuid5(NAMESPACE_URL, f"{event_id} {label}").urn
+    return derived_id(event.id, f"{event_identity(event.document).event} {patient}")
 
 
 def _in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
@@ -334,37 +311,3 @@ def _in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     runs = groupby(enumerate(events), lambda each: each[1].error_declaration is None)
     for is_sortable, run in runs:
         yield from sorted(run, key=lambda each: each[1].event_time_ms) if is_sortable else run
-
-
-def _is_oversized(event: Event) -> bool:
-    """Returns whether an event has too many items for one action and can be split into parts.
-
-    An event that ships or observes a container cannot be split, because each part would apply to
-    the whole container again.
-    """
-    packs = event.type is not EventType.TRANSACTION and event.action is not Action.OBSERVE
-    count = sum(map(len, (event.epcs, event.children, event.inputs, event.outputs)))
-    return count > NAMES_MAX and (event.parent is None or packs)
-
-
-def _parts(event: Event) -> Iterator[tuple[str, bytes]]:
-    """Yields the ID and JSON of `event` or, if it has too many items for one ledger action, of each
-    of the smaller events into which it is split."""
-    event_id, document = standalone(event)
-    if not _is_oversized(event):
-        yield event_id, document
-        return
-    whole: dict[str, Value] = {**event.raw, "@context": list(event.context)}
-    if event.type is EventType.TRANSFORMATION:
-        whole.setdefault("transformationID", event_id)
-    # Sorted, so that the parts are the same however a resent event lists its items.
-    lists = {name: cast("list[str]", whole.pop(name)) for name in _ITEM_LISTS if name in whole}
-    items = [(name, each) for name, listed in lists.items() for each in sorted(set(listed))]
-    for start in range(0, len(items), PART_ITEMS):
-        part_id = _derived_id(event_id, f"part {start // PART_ITEMS + 1}")
-        part = {**whole, "eventID": part_id}
-        for name, listed in groupby(items[start : start + PART_ITEMS], lambda each: each[0]):
-            part[name] = [each for _, each in listed]
-        yield part_id, canonical(part)
-        for name in _AMOUNT_LISTS:
-            whole.pop(name, None)

@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import Final, NoReturn
 from xml.parsers import expat
 
-from client.epcis.faults import Fault, InvalidDocument, child_pointer
+from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument, child_pointer
 from client.epcis.sensors import DECIMAL_FIELDS
 from client.epcis.vocabulary import (
     BIZ_STEPS,
@@ -24,7 +24,7 @@ from client.epcis.vocabulary import (
 from client.fhir_json import Number, Value
 
 DEPTH_MAX: Final = 32
-NODES_MAX: Final = 80_000
+NODES_MAX: Final = 400_000
 """Maximum number of elements and attributes in a document."""
 DISTINCT_NAMES_MAX: Final = 1_000
 """Maximum number of distinct element and attribute names per document. EPCIS has under 200."""
@@ -39,6 +39,7 @@ _ENCODING: Final = re.compile(
 )
 _EPCIS: Final = re.compile(r"urn:epcglobal:epcis(-query)?:xsd:[12]\Z")
 _NUMBER: Final = re.compile(r"(?=.{1,48}\Z)[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?\Z")
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z", re.IGNORECASE)
 _BOOLEANS: Final = MappingProxyType({"true": True, "1": True, "false": False, "0": False})
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
 _BUILT_IN: Final = MappingProxyType({"xml": "http://www.w3.org/XML/1998/namespace"})
@@ -187,7 +188,9 @@ class _Parser:
         node = self._node(name, scope, scope.get("", ""), "")
         for key, value in attributes.items():
             attribute = self._node(key, scope, "", value.strip())
-            if attribute.namespace != _SCHEMA_INSTANCE:
+            # Vendors add attributes such as an order's date, for which EPCIS JSON has no place.
+            is_extra = node.term == "bizTransaction" and attribute.term != "type"
+            if attribute.namespace != _SCHEMA_INSTANCE and not is_extra:
                 node.children.append(attribute)
         self._open.append((node, []))
 
@@ -229,7 +232,7 @@ class XmlDocument:
         if not self._nodes:
             _refuse("epcis.no_event", root.place, "expected an event in EPCISBody/EventList")
         if len(self._nodes) > events_max:
-            _refuse("epcis.too_many", root.place, f"the document has over {events_max} events")
+            _refuse(TOO_MANY_EVENTS, root.place, f"the document has over {events_max} events")
         self._reserved = reserved
         self._chosen = dict[tuple[str, str], str]()
         self.events = [self._event(each) for each in self._nodes]
@@ -274,6 +277,8 @@ class XmlDocument:
     def _scalar(self, node: _Node, term: str, prefixes: dict[str, Value]) -> Value:
         if (term == "quantity" or term in DECIMAL_FIELDS) and _NUMBER.match(node.text):
             return Number(str(Decimal(node.text)))
+        if term in ("eventID", "correctiveEventID") and _UUID.match(node.text):
+            return f"urn:uuid:{node.text}"
         if term == "booleanValue":
             return _BOOLEANS.get(node.text, node.text)
         if term in _TERMS and node.text.startswith(_TERMS[term]):

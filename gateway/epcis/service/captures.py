@@ -21,12 +21,12 @@ from client.epcis.capture import (
     Outcome,
     capture_events,
     check_limits,
-    event_too_large,
     is_captured,
     postpone,
     read_document,
     tentative,
 )
+from client.epcis.document import EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.planning import (
     BEHIND,
@@ -43,7 +43,6 @@ from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.problem import to_problem
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import (
-    EVENTS_MAX,
     JOB_ID_BYTES,
     Behaviour,
     Job,
@@ -107,7 +106,8 @@ class Captures:
         self, caller: bytes, raw: bytes, options: CaptureOptions
     ) -> tuple[ResultEvent, bool] | Job:
         """Captures the single event in `raw`. Returns the committed event, and whether it ships
-        goods out of the consortium. If the event has to wait, returns the job that keeps it.
+        goods out of the consortium. If the event has to wait, returns the job that keeps it. Of a
+        divided event, it returns the first part.
 
         Raises `InvalidDocument`, `CaptureTooLarge`, `CaptureFailed`, `NoQuorum` or `Busy`.
         """
@@ -115,13 +115,10 @@ class Captures:
         event, *others = await read_document(self._ledger, raw, options)
         if any(each.index != event.index for each in others):
             raise InvalidDocument((Fault("epcis.one_event", "", "expected exactly one event"),))
-        if others:
-            cause = "the event has too many items; use POST /capture, which splits it"
-            raise event_too_large(event, cause)
-        progress = Progress(self._new_job(caller, term, "rollback", (event,)))
+        progress = Progress(self._new_job(caller, term, "rollback", (event, *others)))
         if earlier := await self._resent(progress.job):
             return earlier
-        batch = await self._batch(progress, [event])
+        batch = await self._batch(progress, [event, *others])
         async with self._claims.claimed(batch.names):
             outcome = await self._try(batch)
             if batch.is_waiting:

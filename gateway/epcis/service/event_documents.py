@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
+from client.epcis.document import DOCUMENT_BYTES_MAX
 from client.epcis_reading import document_name
 from client.errors import Tampered
 from client.fhir_json import Value, parse
@@ -22,7 +23,7 @@ from node.backend import Busy
 
 T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
-EVENT_BYTES_MAX: Final = 8 << 20
+EVENT_BYTES_MAX: Final = DOCUMENT_BYTES_MAX
 """Maximum size of an event document. Larger documents are ignored."""
 
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
+from client.epcis.document import EVENTS_MAX
 from client.epcis.planning import PlannedEvent
 from client.fhir_json import Number, Value
 from client.redacted import Redacted
@@ -15,10 +16,7 @@ from gateway.epcis.model.documents import instant
 from gateway.epcis.problem import EXCEPTION
 
 JOB_ID_BYTES: Final = 16
-EVENTS_MAX: Final = 1_000
-"""Maximum number of events in one capture job."""
-ERRORS_MAX: Final = 1_000
-JOB_BYTES_MAX: Final = 20 << 20
+JOB_BYTES_MAX: Final = 64 << 20
 
 Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
@@ -108,7 +106,7 @@ class Job(Redacted, frozen=True):
     behaviour: Behaviour
     to_do: Annotated[tuple[PlannedEvent, ...], Meta(max_length=EVENTS_MAX)]
     captured: Unsigned
-    errors: Annotated[tuple[JobError, ...], Meta(max_length=ERRORS_MAX)]
+    errors: Annotated[tuple[JobError, ...], Meta(max_length=EVENTS_MAX)]
     exported: Unsigned = 0
     record: RecordId | None = None
     term: Unsigned = 0

@@ -19,6 +19,7 @@ from client.epcis.document import parse_document
 from client.epcis.events import Event, Quantity
 from client.epcis.facts import hidden_name
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
+from client.epcis.parts import part_id
 from gateway.core.chain import Chain
 from gateway.epcis.model.documents import instant
 from gateway.epcis.model.shipment_file import FileEvent, ShipmentFile
@@ -61,13 +62,16 @@ class Shipments:
         `parties_file` cannot be read or a serial number is known only as a hash. Raises `Busy`
         until this node has downloaded the events that the file is built from.
         """
-        shipping = next(filter(self._is_ours, await self.events.existing(event_id)), None)
-        if shipping is None:
-            raise not_found("shipment", "path.eventID")
         chain = self.chain
-        manifest = Manifest(chain.state, chain.supply_actions(), shipping.number)
+        manifests = [
+            Manifest(chain.state, chain.supply_actions(), number)
+            for number in await self._shippings(event_id)
+        ]
+        if not manifests:
+            raise not_found("shipment", "path.eventID")
+        manifest = manifests[-1]
         try:
-            loads = await chain.in_thread(lambda: list(manifest.loads()))
+            loads = await chain.in_thread(lambda: _loads(manifests))
         except BlockMissing:
             raise Busy(
                 "epcis.not_readable_yet", "this node is still downloading events; try again"
@@ -77,7 +81,20 @@ class Shipments:
         )
         numbers = {*origins.values(), *(number for each in loads for number in each.events)}
         opened = await self.events.open(sorted(numbers), complete=True)
-        return await chain.in_thread(lambda: self._write(manifest, loads, origins, opened))
+        return await chain.in_thread(
+            lambda: self._write(event_id, manifest, loads, origins, opened)
+        )
+
+    async def _shippings(self, event_id: str) -> list[int]:
+        """Returns the number of a shipping event, or those of its parts if it was divided."""
+        found = await self.events.existing(event_id)
+        if whole := next(filter(self._is_ours, found), None):
+            return [whole.number]
+        numbers, part = list[int](), 1
+        while found := await self.events.existing(part_id(event_id, part)):
+            numbers += [each.number for each in found if self._is_ours(each)]
+            part += 1
+        return numbers
 
     def _is_ours(self, opened: Opened) -> bool:
         entry = opened.entry
@@ -87,6 +104,7 @@ class Shipments:
 
     def _write(
         self,
+        event_id: str,
         manifest: Manifest,
         loads: Sequence[Load],
         origins: Mapping[str, int],
@@ -94,7 +112,7 @@ class Shipments:
     ) -> bytes:
         state = decoded(self.chain.state)
         documents = _Documents(opened, self.products)
-        shipping = documents.events[loads[0].events[0]]
+        shipping = replace(documents.events[loads[0].events[0]], event_id=event_id)
 
         # Receivers apply events in the order of their times, so none may be later than the next.
         due_ms, moves = {"": shipping.event_time_ms}, list[FileEvent]()
@@ -157,6 +175,16 @@ class Shipments:
             raise EpcisProblem(
                 409, "ImplementationException", "epcis.parties_file", cause, fix=fix
             ) from None
+
+
+def _loads(manifests: Sequence[Manifest]) -> list[Load]:
+    """Returns the top-level goods of all `manifests` as one load, and then their contents."""
+    top, inside = Load("", (), (), ()), []
+    for manifest in manifests:
+        part, *rest = manifest.loads()
+        top = Load("", top.items + part.items, top.amounts + part.amounts, top.events + part.events)
+        inside += rest
+    return [top, *inside]
 
 
 def _names(load: Load) -> Iterator[str]:

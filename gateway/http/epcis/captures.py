@@ -7,23 +7,23 @@ from urllib.parse import quote
 from aiohttp import web
 
 from client.epcis.capture import CaptureFailed
+from client.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.planning import CaptureTooLarge
 from client.epcis.xml import NODES_MAX, is_xml
-from client.event_capture import EVENTS_MAX as TRANSACTION_EVENTS_MAX
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
 from gateway.epcis.problem import not_found, to_problem
 from gateway.epcis.service.jobs import JOB_ID_BYTES, Job
 from gateway.http.epcis import tokens
-from gateway.http.epcis.context import DOCUMENT_BYTES_MAX, JSON_TYPES, RequestContext, json_response
+from gateway.http.epcis.context import JSON_TYPES, RequestContext, json_response
 from gateway.http.epcis.lists import per_page
 from node.api.server.bodies import read_bounded
 from node.api.server.body_memory import HELD
 from node.api.server.problems import Problem
 
 LIMIT_HEADERS: Final = {
-    "GS1-EPCIS-Capture-Limit": str(TRANSACTION_EVENTS_MAX),
+    "GS1-EPCIS-Capture-Limit": str(EVENTS_MAX),
     "GS1-EPCIS-Capture-File-Size-Limit": str(DOCUMENT_BYTES_MAX),
 }
 
@@ -117,7 +117,8 @@ async def _body(context: RequestContext) -> bytes:
         cause = f"the Content-Type says {sent_as.upper()}, but the body has another format"
         raise InvalidDocument((Fault(f"{sent_as}.malformed", "", cause),))
     if sent_as == "xml":
-        request[HELD].hold(len(raw) + _XML_NODE_BYTES * min(len(raw) // len("<a/>"), NODES_MAX))
+        nodes = min(raw.count(b"<") + raw.count(b"="), NODES_MAX)
+        request[HELD].hold(len(raw) + _XML_NODE_BYTES * nodes)
     return raw
 
 

@@ -60,8 +60,6 @@ _FITS: Final[Mapping[str, Callable[[tuple[int, int], tuple[int, int]], bool]]] =
     "Max": operator.ge,
 }
 _VERSION: Final = re.compile(r"(\d{1,4})(?:\.(\d{1,4}))?(?:\.\d{1,4})?\Z")
-DOCUMENT_BYTES_MAX: Final = 4 << 20
-"""Maximum size in bytes of a document to capture."""
 QUERY_BYTES_MAX: Final = 1 << 16
 """Maximum size of a named query or subscription request."""
 PAGE_MAX: Final = 1_000

@@ -434,7 +434,7 @@ def test_rejects_bytes_that_are_not_a_document(raw: bytes, code: str, pointer: s
 
 def test_limits_events_and_epcs(monkeypatch: pytest.MonkeyPatch) -> None:
     many = faults(document(*[OBJECT] * (EVENTS_MAX + 1)))
-    assert many == [("epcis.too_many", "/epcisBody/eventList")]
+    assert many == [("epcis.too_many_events", "/epcisBody/eventList")]
     monkeypatch.setattr("client.epcis.validation.EPCS_MAX", 100)
     epcs = [f"https://id.gs1.org/01/09521141012345/21/{serial}" for serial in range(101)]
     assert event_faults(modified(OBJECT, epcList=epcs)) == [("epcis.too_many", "/epcList")]

@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 
-from client.epcis.document import parse_document
+from client.epcis.document import EVENTS_MAX, parse_document
 from client.epcis.event_hash import event_hash_id
 from client.epcis.identifiers import parse_identifier
-from client.event_capture import EVENTS_MAX
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.supply_fields import NAMES_MAX
 from ledger.supply.queries import items
@@ -289,7 +288,7 @@ async def test_invalid_document_captures_nothing(harness: Harness) -> None:
         (b'{"a": 1, "a": 2}', 400, "ValidationException"),
         (b"[" * 100_000, 400, "ValidationException"),
         (json.dumps(document()).encode(), 400, "ValidationException"),
-        (b" " * (4 << 20) + b" ", 413, "CaptureLimitExceededException"),
+        (b" " * (16 << 20) + b" ", 413, "CaptureLimitExceededException"),
     ],
 )
 async def test_rejects_bodies_that_are_not_documents(
@@ -342,25 +341,10 @@ async def test_negotiates_media_types_and_headers(harness: Harness) -> None:
         assert problem(refused)["field"] == f"header.{name.lower()}"
 
 
-async def test_rollback_job_has_an_event_limit(harness: Harness) -> None:
-    client = EpcisClient(harness.a)
-    many = [event(number) for number in range(EVENTS_MAX + 1)]
-    reply = await client.post("/capture", document(*many))
-    assert (reply.status, problem(reply)["type"]) == (
-        413,
-        "epcisException:CaptureLimitExceededException",
-    )
-    assert reply.headers["GS1-EPCIS-Capture-Limit"] == str(EVENTS_MAX)
-    assert events_in(await client.get("/events")) == []
-    job = await client.capture(*many, behaviour="proceed")
-    assert job["eventsCaptured"] == EVENTS_MAX + 1
-    assert len(await client.ids("perPage=50")) == EVENTS_MAX + 1
-
-
 async def test_rejects_a_large_context_that_every_event_would_copy(harness: Harness) -> None:
     """Otherwise a request of a few mebibytes would take gigabytes of memory."""
     client = EpcisClient(harness.a)
-    sent = document(*(event(number) for number in range(20)))
+    sent = document(*(event(number) for number in range(40)))
     sent["@context"].append({"far": "https://example.org/" + "x" * 900_000})
     reply = await client.post("/capture", sent)
     assert (reply.status, problem(reply)["code"]) == (413, "epcis.events_too_large")

@@ -154,7 +154,7 @@ async def test_a_large_event_is_captured_in_parts_once(market: Market) -> None:
     await market.register(PRODUCT)
     packs = [names.pack(PRODUCT, str(number)) for number in range(2_001)]
     large = events.commissioning("manufacturer", packs, "L1", "2031-06-30", AT_MS)
-    assert problem(await market.a.post("/events", document(large)))["status"] == 413
+    assert (await market.a.post("/events", document(large))).status == 201
     for listed in (large["epcList"], large["epcList"][::-1]):
         job = await market.a.capture(large | {"epcList": listed})
         assert (job["errors"], job["eventsCaptured"], count(market)) == ([], 3, 3)

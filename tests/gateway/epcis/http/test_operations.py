@@ -340,7 +340,7 @@ class ErrorCase:
 
 JSON = {"Content-Type": "application/json"}
 NO_CONTEXT = {name: value for name, value in TWO.items() if name != "@context"}
-TOO_MANY = document(*(event(100 + number) for number in range(65)))
+TOO_MANY = document(*[None] * 10_001)
 OTHER = document(event(1, disposition="damaged"))
 LIMITS = ("GS1-EPCIS-Capture-Limit", "GS1-EPCIS-Capture-File-Size-Limit")
 ERROR_CASES = (
