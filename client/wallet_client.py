@@ -6,9 +6,10 @@ import math
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -17,6 +18,7 @@ import msgspec
 from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
+from chain.ownership import owned
 from chain.receipt import Verified
 from client import endpoints
 from client.api import Client, Submitted, http_session
@@ -24,6 +26,7 @@ from client.builder import Network, Provision, TransactionBuilder
 from client.bundle import read_entries
 from client.categories import GENERAL, category_tag, find_category
 from client.consents import add_grant
+from client.crypto.hidden_serials import ProductKeys
 from client.crypto.sealing import seeded
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
 from client.fhir_json import canonical, parse
@@ -40,7 +43,9 @@ from client.logged_reading import (
 )
 from client.models.patients import ExplainedExemption, LinkStatus
 from client.reading import RecordReader
+from client.recalls import complete_recall, scope_of
 from client.repeats import Write, resume
+from client.scanned import scan
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
 from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import Wallet
@@ -48,6 +53,8 @@ from client.writing import category_target
 from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.fields import Purpose
+from ledger.schema.quality import RecallOpen
+from ledger.schema.supply_fields import RECALLED_MAX, RecallClass
 
 T = TypeVar("T")
 _LEFT_OUT: Final[Mapping[LinkStatus, str]] = {
@@ -282,6 +289,30 @@ class WalletClient(Client):
             builder = self.builder()
             builder.add(ConsentRevoke(consent))
             return await self._commit_once(builder, write)
+
+    async def open_recall(
+        self,
+        goods: Iterable[str],
+        recall_class: RecallClass,
+        *,
+        outcomes: bool = True,
+        idempotency_key: str | None = None,
+    ) -> bytes:
+        """Recalls up to 9,000 packs, lots or products, and returns the recall's ID.
+
+        `goods` has barcodes or names such as `01/GTIN/10/LOT`. With `outcomes`, the recall includes
+        the lots made from them. Repeating an `idempotency_key` adds to that key's recall.
+        """
+        keys, year = ProductKeys(self, self.wallet, self.network.chain_id), datetime.now(UTC).year
+        scope = await scope_of(keys, [scan(each, year, "goods") for each in goods])
+        with self._resume(idempotency_key, "recall", scope, recall_class, outcomes) as write:
+            recall = owned(self._digest(write.key, "recall")[:RANDOM_BYTES], self.wallet.principal)
+            if not await self._exists(endpoints.RECALL, recall):
+                builder = self.builder()
+                builder.add(RecallOpen(recall, scope[:RECALLED_MAX], outcomes, recall_class, None))
+                await self._commit_once(builder, write)
+            await complete_recall(self, self.builder, recall, scope)
+        return recall
 
     async def _write_own(self, raw: bytes, patient: bytes, category: str, write: Write) -> Written:
         """Stores records that the patient wrote, under the patient's own category key. Their IDs

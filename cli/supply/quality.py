@@ -19,7 +19,6 @@ from cli.output import (
 )
 from cli.session import Invocation, Session, administrator_command, member_command
 from cli.supply.formatting import (
-    as_class,
     as_item,
     as_subject,
     as_totals,
@@ -28,10 +27,12 @@ from cli.supply.formatting import (
     format_totals,
     ledger_name,
     print_goods,
+    scanned_product,
     seal_note,
 )
 from client import endpoints
 from client.errors import ApiError
+from client.recalls import complete_recall, scope_of
 from client.scanned import Scanned
 from ledger.ids import organization_owner
 from ledger.schema.goods import ClaimDecide
@@ -47,6 +48,7 @@ from ledger.schema.quality import (
     VerificationRespond,
 )
 from ledger.schema.supply_fields import (
+    RECALLED_MAX,
     Disposal,
     LotFacts,
     QuarantineReason,
@@ -65,13 +67,17 @@ _PROGRESS: Final = (
 reported when it acknowledged the recall."""
 
 
+def _as_goods(text: str) -> Scanned:
+    return scanned_product(text, "GOODS")
+
+
 @click.group()
 def recall() -> None:
     """Open, acknowledge and track recalls."""
 
 
 @recall.command("open")
-@click.argument("scope", nargs=-1, required=True, metavar="LOT_OR_PRODUCT...", type=as_class)
+@click.argument("goods", nargs=-1, required=True, type=_as_goods)
 @click.option(
     "--class",
     "recall_class",
@@ -91,50 +97,48 @@ def recall() -> None:
 async def open_command(
     session: Session,
     *,
-    scope: tuple[str, ...],
+    goods: tuple[Scanned, ...],
     recall_class: RecallClass,
     outcomes: bool | None,
     yes: bool,
     note: str | None,
 ) -> None:
-    """Recall lots or whole products, as their manufacturer or a regulator.
+    """Recall packs, lots or whole products, as their manufacturer or a regulator.
 
     The recall can include lots made from these goods by any member. If their manufacturer is not a
     member, you can recall the goods that you received from suppliers outside the consortium.
     """
-    scope = tuple(sorted(set(scope)))
+    scope = await scope_of(session.products(), goods)
     outcomes = await _confirm_reach(session, scope, outcomes=outcomes, yes=yes)
     builder = session.api.builder()
     opened = builder.new_id()
     sealed = await seal_note(session, builder, note, everybody=True)
-    builder.add(RecallOpen(opened, scope, outcomes, recall_class, sealed))
+    builder.add(RecallOpen(opened, scope[:RECALLED_MAX], outcomes, recall_class, sealed))
     made = await session.submit(builder, recall=opened, scope=scope) | {"class": recall_class}
-    await _cover_the_rest(session, opened)
+    if len(scope) > RECALLED_MAX:
+        print_progress(f"if interrupted, run `medlock supply recall resume {opened.hex()} GOODS`")
+    await complete_recall(session.api, session.api.builder, opened, scope)
     await print_goods(session, made, f"recall {made['recall']}\nopened at height {made['height']}")
 
 
 @recall.command()
 @click.argument("recall", type=hex_id(16))
+@click.argument("goods", nargs=-1, type=_as_goods)
 @administrator_command
-async def resume(session: Session, recall: bytes) -> None:
-    """Finish an interrupted `recall open`, so that it covers all lots made from recalled goods."""
-    await _cover_the_rest(session, recall)
+async def resume(session: Session, recall: bytes, goods: tuple[Scanned, ...]) -> None:
+    """Finish an interrupted `recall open`, so that it covers all lots made from recalled goods.
+
+    Any GOODS that the recall does not cover yet are added to it.
+    """
+    entry = (await session.api.get(endpoints.RECALL, recall)).recall
+    if entry.organization != session.wallet.organization:
+        raise InvalidArgument(
+            f"only {entry.organization}, which opened the recall, can resume it",
+            fix="ask its administrator to run this command",
+        )
+    scope = await scope_of(session.products(), goods) if goods else ()
+    await complete_recall(session.api, session.api.builder, recall, scope)
     print_document({"recall": recall.hex()}, "the recall has no more lots to reach")
-
-
-async def _cover_the_rest(session: Session, recall: bytes) -> None:
-    """Extends `recall` to all lots made from the recalled goods, stopping if the recall is lifted.
-    One transaction covers a limited number of lots, so this repeats the opening action."""
-    while True:
-        entry = (await session.api.get(endpoints.RECALL, recall)).recall
-        if entry.ahead is None or entry.lifted:
-            return
-        if entry.organization != session.wallet.organization:
-            raise InvalidArgument(
-                f"only {entry.organization}, which opened the recall, can resume it",
-                fix="ask its administrator to run this command",
-            )
-        await session.submit(RecallOpen(recall, entry.scope, True, entry.recall_class, None))
 
 
 async def _confirm_reach(
@@ -172,7 +176,7 @@ async def _confirm_reach(
         )
     reached = [*named, *(derived.values() if outcomes else ())]
     if not yes and not any(each["quantity"] for each in reached):
-        cause = "the recall reaches no goods, only packaging or lots that were never commissioned"
+        cause = "the recall reaches no goods, only packaging or goods that were never commissioned"
         fix = "check the lot numbers, or add --yes to open the recall anyway"
         if not _ask(f"{cause.capitalize()}. Open it anyway?", cause, fix, default=False):
             raise click.Abort
@@ -223,6 +227,8 @@ async def close(session: Session, *, recall: bytes, lift: bool) -> None:
     The goods stay blocked unless you pass --lift.
     """
     made = await session.submit(RecallClose(recall, lift), recall=recall, lifted=lift)
+    while lift and (await session.api.get(endpoints.RECALL, recall)).recall.unreleased:
+        await session.submit(RecallClose(recall, lift))
     print_document(made, f"recall {'lifted' if lift else 'closed'} at height {made['height']}")
 
 
@@ -240,7 +246,7 @@ async def show(session: Session, recall: bytes) -> None:
     head = (
         f"recall {found['id']}: class {entry['recall_class']}, by {entry['organization']}, "
         f"since {format_time(entry['opened_ms'])}, {_state(entry)}\n"
-        f"scope  {', '.join(entry['scope'])}\n"
+        f"scope  {', '.join(found['scope'])}\n"
     )
     if found["outcomes"]:
         head += f"and    {', '.join(each['id'] for each in found['outcomes'])}, made from it\n"
@@ -252,6 +258,8 @@ async def show(session: Session, recall: bytes) -> None:
             text += f"\nsold outside: {format_amount(share['amount'])}"
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
+    if entry["lifted"] and entry["unreleased"]:
+        text += f"\nsome packs are still blocked: medlock supply recall close {found['id']} --lift"
     if entry["ahead"] is not None and not entry["lifted"]:
         text += (
             "\nthe recall has not reached all lots made from these goods, so some may be usable"
@@ -273,7 +281,7 @@ async def list_command(session: Session) -> None:
         organization="organization",
         opened="opened_ms",
         state=_state,
-        scope="scope",
+        scope=lambda it: ", ".join(it["scope"]) + " and more" * (it["named"] > len(it["scope"])),
     )
     await print_goods(session, {"recalls": found}, text)
 

@@ -344,7 +344,8 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
         for substitute in options:
             if await _commit_parts(ledger, substitute):
                 recorded = True
-                break
+                if substitute.id == event.id:
+                    break  # The remaining options stand for the same event.
     return recorded
 
 

@@ -19,7 +19,7 @@ from chain.types import Milliseconds, RecordId, Unsigned
 from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Event
+from client.epcis.events import Event, EventType
 from client.epcis.facts import capture_of, is_adverse, step_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
@@ -200,13 +200,13 @@ def recordings(
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events to capture instead of `event`, which the ledger rejected with `code`.
 
-    Goods that went to a patient or an outside customer are gone even if the event is rejected, and
+    Goods that went to a patient, a product or a customer are gone even if the event is rejected, so
     a recall must still find them. For such an event, the result is two recordings, of which only
     one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
     whose ID derives from the content.
 
     If a report of temperatures or of unusable goods was rejected because of one item, its size or
-    its date, the result is one binding observation of the goods. For other events, for intakes, and
+    its date, the result starts with a binding observation. For other events, for intakes, and
     if the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
     """
     parsed = event.parsed()
@@ -217,12 +217,14 @@ def recordings(
     is_authorized = code.startswith(_ABOUT_GOODS) and code != "supply.not_dispenser"
     if not is_authorized or event.vouched:
         return ()
-    if not (is_given or is_sold):
-        is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
-        is_report = event.binding and parsed.error_declaration is None
-        is_report = is_report and (is_measured or is_adverse(parsed))
-        is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND, EVENT_TOO_LARGE}
-        return (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
+    is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
+    is_report = event.binding and parsed.error_declaration is None and not (is_given or is_sold)
+    is_report = is_report and (is_measured or is_adverse(parsed))
+    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND, EVENT_TOO_LARGE}
+    observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
+    is_mixed = parsed.type is EventType.TRANSFORMATION
+    if not (is_given or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
+        return observed
     if parsed.error_declaration is not None and code != "supply.unknown_event":
         return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_given else ()
@@ -234,7 +236,7 @@ def recordings(
     fallback = replace(
         recording, id=fallback_id, document=document, tags=event.fallback_tags or untagged
     )
-    return recording, fallback
+    return *observed, recording, fallback
 
 
 def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
@@ -282,14 +284,20 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
 def _by_product(event: Event) -> dict[str, Value]:
     """Returns the JSON of `event` with a count per product instead of individual packs. This lets a
     member record the event even if it lacks the product key for hashing the serial numbers."""
-    counts = Counter(each.gtin for each in event.epcs if each.gtin)
-    amounts: list[Value] = [
-        {"epcClass": f"{DOMAIN}01/{gtin}", "quantity": Number(str(count))}
-        for gtin, count in counts.items()
-    ]
-    units: list[Value] = [DOMAIN + each.text for each in event.epcs if each.kind is Kind.SSCC]
-    amounts += cast("list[Value]", event.raw.get("quantityList", []))
-    return {**event.raw, "epcList": units, "quantityList": amounts}
+    raw = dict(event.raw)
+    for items, item_list, amount_list in (
+        (event.epcs, "epcList", "quantityList"),
+        (event.children, "childEPCs", "childQuantityList"),
+        (event.inputs, "inputEPCList", "inputQuantityList"),
+    ):
+        if counts := Counter(each.gtin for each in items if each.gtin):
+            amounts: list[Value] = [
+                {"epcClass": f"{DOMAIN}01/{gtin}", "quantity": Number(str(count))}
+                for gtin, count in counts.items()
+            ]
+            raw[amount_list] = amounts + cast("list[Value]", raw.get(amount_list, []))
+            raw[item_list] = [DOMAIN + each.text for each in items if each.kind is Kind.SSCC]
+    return raw
 
 
 def _fallback_id(event: PlannedEvent) -> str:

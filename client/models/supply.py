@@ -320,6 +320,7 @@ class RecallDetails(AboutGoods, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
     from recalled goods, up to a limit. `cut` is true if the quantities in `progress` and
     `distribution` are incomplete, because the recall has too many lots or units of measure.
+    `scope` has all recalled packs, lots and products, including other packaging levels.
 
     `distribution` divides the recalled goods by where they are now, counting each only once. Goods
     in stock count as `returned` if their manufacturer has them, even if they never left it.
@@ -330,6 +331,7 @@ class RecallDetails(AboutGoods, frozen=True):
 
     id: SupplyId
     recall: RecallEntry
+    scope: tuple[str, ...]
     outcomes: tuple[DerivedLot, ...]
     progress: tuple[RecallProgress, ...]
     distribution: tuple[Share, ...]

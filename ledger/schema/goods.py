@@ -246,6 +246,7 @@ HELD_SUSPECT: Final = 4
 HELD_BY_MANUFACTURER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_EVENT: Final = 32
+HELD_RECALLED: Final = 64
 HELD_QUARANTINED: Final = (
     HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT
 )
@@ -282,7 +283,7 @@ class PartyEntry(Record, frozen=True):
 
 
 class Recalled(Record, frozen=True):
-    """The mark that a recall leaves on a lot or product. It remains after the recall is lifted.
+    """The mark that a recall leaves on a pack, lot or product. It remains if that is lifted.
 
     `source` is the recalled lot or product that this one was made from, or None if the recall names
     this one directly. If a member recalled only the goods that it brought in from outside the
@@ -600,6 +601,13 @@ class EventEntry(Record, frozen=True):
     excursions: Annotated[tuple[Item, ...], Meta(max_length=EVENT_CONTAINERS_MAX)] = ()
 
 
+class LinksEntry(Record, frozen=True):
+    """The input lots and output lots that a recorded transformation has linked."""
+
+    used: Annotated[tuple[LotName, ...], Meta(max_length=EVENT_LOTS_MAX)]
+    made: Annotated[tuple[ItemClass, ...], Meta(max_length=EVENT_LOTS_MAX)]
+
+
 class NumberEntry(Record, frozen=True):
     """A stored count or event number, or 0 in a table whose keys alone carry the information."""
 
@@ -660,10 +668,18 @@ STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("cl
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
 source. The head of each list is stored under the source and an empty lot name."""
+RECORDED_LINKS: Final = Table("recorded-links/", LinksEntry, uint64("event"))
+"""What each recorded transformation has linked, so that it can be reversed."""
+RECORDED_OUTPUT: Final = Table(
+    "recorded-output/", NumberEntry, terminated("member") + text("item or class")
+)
+"""The first recorded transformation in which a member said that it made goods which the ledger does
+not know as its own. In that member's recordings, they belong to the lot `made/NUMBER`."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
-"""Events in which a member dispensed part of a lot to a patient."""
+"""Events in which a member dispensed part of a lot to a patient. A recording is also listed under
+each item that it names, because it is in no item's history."""
 EXPORT: Final = Table(
     "export/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

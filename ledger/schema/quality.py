@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, MemberId, Milliseconds, PrincipalId, Unsigned
-from ledger.schema.goods import Disposition, NumberEntry
+from ledger.schema.goods import Disposition, NumberEntry, Recalled, Recalls
 from ledger.schema.supply_fields import (
     RECALLED_MAX,
     Disposal,
@@ -28,9 +28,11 @@ Count = Annotated[int, Meta(ge=0, le=10**12)]
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
-    """Recalls lots or whole products and, if `outcomes` is set, all lots made from them.
+    """Recalls packs, lots or whole products and, if `outcomes` is set, all lots made from them.
 
-    If there are too many derived lots for one action, send the same action again to continue.
+    A lot or product includes the GTINs that differ only in the indicator digit. Send further
+    actions with the same `recall` to add to its scope, or to continue through many derived lots.
+    The first action's `outcomes`, `recall_class` and `note` apply to the whole recall.
 
     Sender: an administrator or auditor of a regulator or of the manufacturer of the whole `scope`.
     If a product has no manufacturer, a member can also recall the goods that it vouched for.
@@ -61,6 +63,8 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
 
 class RecallClose(Record, frozen=True, tag="recall.close"):
     """Closes a recall. The goods stay on quality hold, unless `lift` marks the recall as a mistake.
+
+    To lift a recall of many packs, repeat the action until the recall's `unreleased` is 0.
 
     Sender: an administrator or auditor of the organization that opened it or of a regulator.
     """
@@ -173,7 +177,12 @@ class Ahead(Record, frozen=True):
 
 class RecallEntry(Record, frozen=True):
     """A recall. `lifted` means that it was closed as a mistake. `covered` counts its lots and
-    products so far. `ahead` is where the search for lots made from them resumes (None if done)."""
+    products so far. `ahead` is where the search for lots made from them resumes (None if done).
+
+    `scope` has only the names in the first action, and `named` counts those in all actions.
+    `outcomes` says whether derived lots are included. The packs that the recall still holds are
+    among the first `unreleased` entries of its list.
+    """
 
     organization: MemberId
     scope: Annotated[tuple[ItemClass, ...], Meta(max_length=RECALLED_MAX)]
@@ -184,23 +193,35 @@ class RecallEntry(Record, frozen=True):
     note: Hash | None
     covered: Unsigned
     ahead: Ahead | None
+    outcomes: bool
+    named: Unsigned
+    unreleased: Unsigned
+
+
+class PackRecalls(Record, frozen=True):
+    """The recalls that name a pack by its serial number."""
+
+    recalls: Recalls
 
 
 class CoveredEntry(Record, frozen=True):
-    """A lot or product that a recall covers, and the recalled `source` it came from, if any."""
+    """A pack, lot or product in a recall, and the recalled `source` it came from, if any."""
 
     item_class: ItemClass
     source: ItemClass | None
 
 
 class AcknowledgmentEntry(Record, frozen=True):
-    """An organization's latest counts of recalled goods and affected patients for one recall."""
+    """An organization's latest counts of recalled goods and affected patients for one recall.
+    At that time, the chain had `events` events and the recall's list had `covered` entries."""
 
     held: Totals
     dispensed: Totals
     resolved: Unsigned
     notified: Unsigned
     acknowledged_ms: Milliseconds
+    events: Unsigned
+    covered: Unsigned
 
 
 class QuarantineEntry(Record, frozen=True):
@@ -269,7 +290,11 @@ RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
-"""The lots and products in a recall's scope, followed by the lots made from them."""
+"""The packs, lots and products that a recall covers, in the order in which it reached them."""
+RECALLED_PACK: Final = Table("recalled-pack/", PackRecalls, text("item"))
+"""Packs that are recalled by serial number."""
+RECALL_OVERFLOW: Final = Table("recall-overflow/", Recalled, binary("recall") + text("class"))
+"""The marks for which a lot that a recall reached indirectly had no room."""
 ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )

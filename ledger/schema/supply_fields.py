@@ -21,7 +21,8 @@ GROUPS_MAX: Final = 256
 QUANTITIES_MAX: Final = 64
 READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
-RECALLED_MAX: Final = 64
+RECALLED_MAX: Final = 25
+"""The most names in one recall action. It then fits the smallest permitted transaction."""
 RECALLS_MAX: Final = 64
 """The maximum number of active recalls on one lot or product."""
 RECEIPTS_MAX: Final = 16

@@ -20,6 +20,7 @@ from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
     HELD_EXCURSION,
     HELD_QUARANTINED,
+    HELD_RECALLED,
     HELD_SUSPECT,
     ITEM,
     LOT,
@@ -256,10 +257,10 @@ def holds_of_class(
 
 
 def holds_in(bits: int, *, recalled: bool = False, expired: bool = False) -> tuple[Hold, ...]:
-    """Returns the names of the quality holds flagged in `bits`, most serious first. Recall and
-    expiry have no flag, so the caller passes them as `recalled` and `expired`."""
+    """Returns the names of the quality holds flagged in `bits`, most serious first. A lot's
+    recall and expiry have no flag, so the caller passes them as `recalled` and `expired`."""
     found: list[Hold] = []
-    if recalled:
+    if recalled or bits & HELD_RECALLED:
         found.append("recalled")
     if expired:
         found.append("expired")

@@ -6,6 +6,8 @@ to a patient (invariant 14 of docs/ledger.md). Shipments out of the consortium h
 same form, with which a recall finds outside customers.
 """
 
+from collections.abc import Iterator
+
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
@@ -13,7 +15,9 @@ from ledger.schema.goods import (
     DispensingEntry,
     EventNumber,
 )
+from ledger.schema.table import Table
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.steps import is_export, names_patient
 from ledger.supply.naming import ANY_GOODS, wider_class
 from ledger.supply.tallies import Tally
 
@@ -25,22 +29,30 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     If `given` is empty (a container with unknown contents), the event is listed under the wildcard
     `ANY_GOODS`, which every recall searches.
     """
-    for content in given.contents() or (Content(ANY_GOODS, 1, None),):
-        entry = DispensingEntry(content.pieces, content.amount)
-        _write(context, content.item_class, context.number, entry)
+    state, member = context.state, context.organization
+    for index in indexes_of(context):
+        for content in given.contents() or (Content(ANY_GOODS, 1, None),):
+            entry = DispensingEntry(content.pieces, content.amount)
+            index.put(state, content.item_class, member, context.number, entry=entry)
+        for item in () if context.action.binding else context.named():
+            index.put(state, item, member, context.number, entry=DispensingEntry(1, None))
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
     """Undoes `add_dispensing` for the reversed event `number`, whose goods are in `given`."""
-    index = EXPORT if context.rule.effect == "ship" else DISPENSING
     # A non-binding event may have named goods that were commissioned only later.
-    for item_class in (*given.classes(), *map(wider_class, given.classes()), ANY_GOODS):
-        if index.get(context.state, item_class, context.organization, number) is not None:
-            _write(context, item_class, number, None)
+    names = [*given.classes(), *map(wider_class, given.classes()), ANY_GOODS]
+    names += () if context.action.binding else context.named()
+    for index in indexes_of(context):
+        for name in names:
+            if index.get(context.state, name, context.organization, number) is not None:
+                index.put(context.state, name, context.organization, number, entry=None)
 
 
-def _write(
-    context: EventContext, item_class: str, number: EventNumber, entry: DispensingEntry | None
-) -> None:
-    index = EXPORT if context.rule.effect == "ship" else DISPENSING
-    index.put(context.state, item_class, context.organization, number, entry=entry)
+def indexes_of(context: EventContext) -> Iterator[Table[DispensingEntry, str, str, int]]:
+    """Yields the indexes in which the current event belongs."""
+    action = context.action
+    if names_patient(action) or (context.rule.who == "dispenser" and action.tag is not None):
+        yield DISPENSING
+    if is_export(action):
+        yield EXPORT

@@ -12,6 +12,9 @@ from ledger.schema.supply_fields import ClassQuantities, ItemGroup, ItemGroups
 
 ANY_GOODS: Final = "*"
 """A wildcard name for goods whose product is unknown. It sorts before all products and lots."""
+SOME_PACKS: Final = "//"
+"""The suffix that turns a lot's name into one for its packs whose serial numbers were not given."""
+_PACK: Final = re.compile(r"01/[0-9]{14}/(21|235)/[^/]+\Z")
 _GTIN: Final = "01/"
 _LOT: Final = "/10/"
 _PRODUCT_LENGTH: Final = len(_GTIN) + 14
@@ -51,6 +54,11 @@ def is_lot(name: str) -> bool:
 def is_class(name: str) -> bool:
     """Returns True for a lot or a product, as opposed to a single item."""
     return is_product(name) or is_lot(name)
+
+
+def is_pack(name: str) -> bool:
+    """Returns True if `name` identifies a pack: `01/GTIN/21/SERIAL`."""
+    return _PACK.match(name) is not None
 
 
 def is_same_trade_item(name: str, other: str) -> bool:

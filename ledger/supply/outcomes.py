@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import OUTCOME, OutcomeEntry
 from ledger.state import EntryReader, Overlay
-from ledger.supply.naming import gtin_of, is_product, product_name
+from ledger.supply.naming import gtin_of, is_class, is_product, product_name
 
 LINKS_MAX: Final = 256
 """The maximum number of links between lots that one call of `link` changes. More cause a
@@ -92,7 +92,7 @@ def _with_products(sources: Iterable[str]) -> list[str]:
     for each in sources:
         found[each] = None
         gtin = gtin_of(each)
-        if gtin is not None:
+        if gtin is not None and is_class(each):
             found[whole_product(gtin)] = None
     return list(found)
 

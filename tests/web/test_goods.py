@@ -389,6 +389,7 @@ def recall_the_salt(page: Page) -> None:
     click(page, "Show what is affected")
     expect(page.get_by_role("alert")).to_contain_text("not registered")
     page.get_by_label("Lots").fill("SALT7")
+    page.get_by_label("Serial numbers").fill("\n".join(f"N{number}" for number in range(26)))
     click(page, "Show what is affected")
     expect(page.get_by_text("Lot VIAL7 of product 09521141101278, made from it")).to_be_visible()
     expect(page.get_by_role("listitem").filter(has_text="Lot SALT7")).to_contain_text("kg)")
@@ -400,6 +401,7 @@ def recall_the_salt(page: Page) -> None:
     expect(page.locator(".answer")).to_have_text(
         "Hospital A and Manufacturer have not answered yet."
     )
+    expect(page.get_by_role("listitem").filter(has_text="N9")).to_be_visible()
 
 
 def find_and_notify_patients(page: Page) -> None:

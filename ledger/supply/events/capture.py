@@ -24,6 +24,7 @@ from ledger.schema.goods import (
 from ledger.schema.record import CATEGORY
 from ledger.schema.supply_fields import EVENT_CONTAINERS_MAX
 from ledger.supply.custody import claim_on
+from ledger.supply.dispensings import indexes_of
 from ledger.supply.events import (
     attaching,
     claims,
@@ -73,7 +74,9 @@ def capture(request: Request, action: SupplyCapture) -> None:
     context = EventContext(request, organization, action, rule, number)
     _check_new(context)
     # A wrong clock on a ward must not hide a patient from recalls.
-    may_be_misdated = not action.binding and rule.who == "dispenser"
+    may_be_misdated = not action.binding and (
+        rule.who == "dispenser" or rule.effect == "transform" or list(indexes_of(context))
+    )
     if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")
     if action.vouched and action.binding and not action.declares_error:
@@ -168,8 +171,9 @@ def apply_event(context: EventContext) -> int | None:
             measure(context)
         if effect not in _REMOVING:
             apply_verdict(context)
-    else:
-        finishing.index_non_binding(context)
+    elif context.rule.effect == "transform":
+        transforming.record(context)
+    finishing.index_stated(context)
     return None
 
 

@@ -30,6 +30,7 @@ from ledger.supply.histories import NO_HISTORY, append_event
 from ledger.supply.holdings import NOWHERE, loose_at
 from ledger.supply.outcomes import own_lot
 from ledger.supply.products import check_prefix
+from ledger.supply.quality.recalls import recall_new_lots
 from ledger.supply.quality.suspects import suspicions_cleared
 from ledger.supply.tallies import Tally
 
@@ -269,6 +270,8 @@ class _Commissioner:
                 grown = replace(grown, unit=unit, amount=amount)
             LOT.put(context.state, item_class, entry=grown)
         context.check_lots(len(self._lots))
+        new = [name for name, lot in self._lots.items() if not (lot.pieces or lot.amount)]
+        recall_new_lots(context.request, new)
         if context.action.vouched:
             vouching.count_vouched(context, self._pieces)
             vouching.count_vouched(context, self._loose)

@@ -14,16 +14,17 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
-from ledger.schema.goods import ItemEntry
+from ledger.schema.goods import RECORDED_OUTPUT, ItemEntry
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
-from ledger.supply.dispensings import add_dispensing, remove_dispensing
+from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispensing
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
-from ledger.supply.events.steps import is_export
+from ledger.supply.events.steps import is_export, names_patient
 from ledger.supply.holdings import ended
-from ledger.supply.naming import names_in, wider_class
+from ledger.supply.naming import gtin_of, names_in, wider_class
+from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 
@@ -98,28 +99,36 @@ def _use_by_lot(context: EventContext, sign: int) -> None:
             context.moves.unnamed[lot] = {context.rule.status: sign * count}
 
 
-def index_non_binding(context: EventContext) -> None:
-    """Indexes a record-only (non-binding) event that dispenses goods or ships them out of the
-    consortium. It changes no stock, but a recall must still find the patient or customer."""
-    if _is_indexed(context):
-        given = _stated(context)
+def index_stated(context: EventContext) -> None:
+    """Indexes an event for recalls if its own rule does not: a recording of a dispensing or export,
+    or an event with any other business step that names a patient."""
+    if _is_only_stated(context):
+        given = stated(context)
         context.check_lots(len(given.classes()))
         add_dispensing(context, given)
 
 
-def reverse_non_binding(context: EventContext, number: int) -> None:
-    """Undoes `index_non_binding` for the record-only event `number`, which is being reversed."""
-    if _is_indexed(context):
-        remove_dispensing(context, number, _stated(context))
+def reverse_stated(context: EventContext, number: int) -> None:
+    """Undoes `index_stated` for the event `number`, which is being reversed."""
+    if _is_only_stated(context):
+        remove_dispensing(context, number, stated(context))
 
 
-def _is_indexed(context: EventContext) -> bool:
-    is_tagged = context.rule.who == "dispenser" and context.action.tag is not None
-    return is_tagged or is_export(context.action)
+def _is_only_stated(context: EventContext) -> bool:
+    action = context.action
+    if action.binding:
+        return names_patient(action) and context.rule.who != "dispenser" and not is_export(action)
+    return bool(list(indexes_of(context)))
 
 
-def _stated(context: EventContext) -> Tally:
-    """Returns the goods that a record-only (non-binding) event lists, by lot.
+def recorded_lot(context: EventContext, name: str) -> str | None:
+    """Returns the lot that stands for an output of the member's recorded transformation, if any."""
+    found = RECORDED_OUTPUT.get(context.state, context.organization, name)
+    return None if found is None else own_lot(found.number)
+
+
+def stated(context: EventContext) -> Tally:
+    """Returns the goods that an event lists, by lot, whether or not they are the member's.
 
     Unknown and claimed goods are counted under their product, or under `ANY_GOODS` if they have no
     GTIN, so that every recall that may concern them finds the event.
@@ -128,13 +137,21 @@ def _stated(context: EventContext) -> Tally:
     # The ledger may not know that the listed items are in the container, so count both.
     for item in (*(() if parent is None else (parent,)), *names_in(context.action.items)):
         entry = item_of(context.state, item)
+        if entry is not None and entry.status == "undone":
+            entry = None
+        if made := recorded_lot(context, item):
+            given.count(made)
         # The entry of a claimed item is another member's word, and may have a false lot.
         if entry is not None and claim_on(context.state, context.organization, item) is None:
             context.tally(item, entry, given)
+        elif made and gtin_of(item) is None:
+            continue
         elif item != parent or not (context.action.items or context.action.quantities):
             given.count(wider_class(item))
     for quantity in context.action.quantities:
         name = quantity.item_class
+        if made := recorded_lot(context, name):
+            given.add_amount(made, quantity.amount)
         is_known = lot_of(context.state, name) is not None
         given.add_amount(name if is_known else wider_class(name), quantity.amount)
     # No other check bounds the amounts of a non-binding event.

@@ -13,6 +13,7 @@ from itertools import islice, pairwise
 from typing import Final, get_args
 
 from chain.errors import Rejected
+from ledger.authority import organization_of
 from ledger.schema.goods import (
     EVENT,
     HELD_BY_CUSTODIAN,
@@ -27,7 +28,7 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
-from ledger.supply.events.finishing import location_of
+from ledger.supply.events.finishing import DISPENSER_ROLES, location_of
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
@@ -78,6 +79,7 @@ def is_repeat(context: EventContext) -> bool:
         or context.is_report
         or action.devices
         or context.rule.who == "dispenser"
+        or context.rule.effect == "transform"
     ):
         return False
     names = _subjects(context)
@@ -211,6 +213,10 @@ class _Steps:
                 is_late = self._effect != "void" and action.disposition != RETURNED
                 is_late = is_late and receiver != context.organization and self._is_late(found)
                 repeats = is_late or (is_active and receiver is None)
+            case "transform":
+                # A pharmacy draws from one vial for several preparations.
+                role = organization_of(context.state, context.organization).role
+                repeats = found.entry.status == "consumed" and role in DISPENSER_ROLES
             case _:
                 is_write_off = self._effect == "finish" and rule.held and not action.quantities
                 repeats = is_write_off and found.status == rule.status

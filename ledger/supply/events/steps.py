@@ -2,13 +2,13 @@
 
 Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2), without URI
 prefixes. The first matching row of `TABLE` applies; an event that matches none is an observation by
-the custodian. `administering` is a Medlock extension.
+the custodian. `administering` is a Medlock extension. `installing` with a patient means the same.
 """
 
 from typing import Final, Literal, NamedTuple
 
 from ledger.schema.goods import EventEntry, SupplyCapture
-from ledger.schema.supply_fields import EventAction, EventKind, Status
+from ledger.schema.supply_fields import NO_PATIENT, EventAction, EventKind, Status
 
 Effect = Literal[
     "commission",
@@ -152,15 +152,22 @@ SURPLUS: Final = "mismatch_quantity"
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
     """Returns the event's effect and who may submit it, from the first matching row of `TABLE`."""
     terms = (event.disposition, *event.conditions)
+    is_implant = event.step == "installing" and names_patient(event)
+    step = ADMINISTERING if is_implant else event.step
     for row in TABLE:
         if (
             event.kind in row.kinds
             and (event.action in row.actions if row.actions else event.action is None)
-            and (not row.steps or event.step in row.steps)
+            and (not row.steps or step in row.steps)
             and (not row.dispositions or any(each in row.dispositions for each in terms))
         ):
             return row.rule
     return _OBSERVED
+
+
+def names_patient(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event has the tag of a particular patient."""
+    return event.tag is not None and event.tag != NO_PATIENT
 
 
 def is_export(event: SupplyCapture | EventEntry) -> bool:

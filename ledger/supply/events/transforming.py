@@ -3,24 +3,35 @@
 Inputs on quality hold are rejected, so that recalled goods cannot be turned into unrecalled ones.
 Outputs with a GTIN must be the organization's own products. The ratio of inputs to outputs is not
 checked, because the units of different products are not comparable.
+
+A rejected transformation has still happened, so its recording links the inputs to the outputs. It
+reaches only goods that the member made, or else anyone could have another member's goods recalled.
 """
 
-from ledger.schema.goods import LOT, LotEntry
-from ledger.supply.custody import lot_of
+from ledger.schema.goods import EVENT, LOT, RECORDED_LINKS, RECORDED_OUTPUT, LinksEntry, NumberEntry
+from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.commissioning import make, uncommission
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.finishing import finish_all, restore_all
-from ledger.supply.histories import NO_HISTORY
-from ledger.supply.outcomes import link, shared_lot
+from ledger.supply.events.finishing import finish_all, recorded_lot, restore_all, stated
+from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
+from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot
+from ledger.supply.quality.classes import lot_or_new
+from ledger.supply.quality.recalls import recall_outputs
+from ledger.supply.quality.roles import manufacturer_of_class
+from ledger.supply.tallies import Tally
 
 
 def transform(context: EventContext) -> None:
     """Consumes the inputs of an event and commissions its outputs."""
     used = finish_all(context, "consumed", before=("active",)).classes()
+    used += _used_again(context)
     context.settle()
     action = context.action
     made = make(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
-    _link(context, used, made, 1)
+    if made and action.transformation is not None:
+        shared = shared_lot(context.organization, action.transformation)
+        context.check_class(shared, "transformation")
+    _link(context, used, made + _recorded_lots(context), 1)
 
 
 def reverse_transformation(context: EventContext) -> None:
@@ -31,21 +42,99 @@ def reverse_transformation(context: EventContext) -> None:
     )
     context.settle()
     used = restore_all(context, "consumed", "active").classes()
-    _link(context, used, made, -1)
+    _link(context, used + _used_again(context), made + _recorded_lots(context), -1)
+
+
+def _used_again(context: EventContext) -> list[str]:
+    """Checks the inputs that an earlier transformation has already taken out of the stock, adds the
+    event to their histories, and returns their lots."""
+    used, skipped = Tally(), context.skipped
+
+    def draw(item: str) -> None:
+        if item in skipped and (entry := context.known(item)).status == "consumed":
+            if not context.action.declares_error:
+                context.check_free(item, entry)
+            context.tally(item, entry, used)
+            context.write(item, entry)
+
+    if skipped:
+        context.skipped, context.guard = {}, None
+        context.each(context.action.items, "items", draw)
+    return used.classes()
+
+
+def record(context: EventContext) -> None:
+    """Links the inputs of a non-binding transformation to the member's own outputs, and extends the
+    inputs' recalls to them."""
+    action = context.action
+    named = [each.item_class for each in action.quantities if is_class(each.item_class)]
+    used = [it for it in dict.fromkeys(stated(context).classes() + named) if it != ANY_GOODS]
+    made = list(dict.fromkeys([_output_lot(context, name) for name in _outputs(context)]))
+    context.check_lots(len(used) + len(made))
+    for lot in made:
+        LOT.put(context.state, lot, entry=lot_or_new(context.request, lot))
+    RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry(tuple(used), tuple(made)))
+    _link(context, used, made, 1)
+    sources = [*used, *filter(is_pack, names_in(action.items))]
+    if action.transformation is not None:
+        shared = [shared_lot(context.organization, action.transformation)]
+        recall_outputs(context.request, sources, shared)
+        sources = shared
+    recall_outputs(context.request, sources, made)
+
+
+def reverse_recording(context: EventContext, number: int) -> None:
+    """Removes the links of the recorded transformation `number`. Like any quality hold, a recall
+    that has reached its outputs stays in place."""
+    links = RECORDED_LINKS.get(context.state, number)
+    assert links is not None, "the links of a recorded transformation are missing"
+    _link(context, list(links.used), list(links.made), -1)
+
+
+def _outputs(context: EventContext) -> list[str]:
+    action = context.action
+    return [*names_in(action.outputs), *[each.item_class for each in action.output_quantities]]
+
+
+def _recorded_lots(context: EventContext) -> list[str]:
+    """Returns the lots under which the member may already have reported giving out the outputs."""
+    return [lot for name in _outputs(context) if (lot := recorded_lot(context, name))]
+
+
+def _output_lot(context: EventContext, name: str) -> str:
+    """Returns the lot of an output if the member made it, or else a new lot without goods."""
+    state, member = context.state, context.organization
+    item = item_of(state, name)
+    lot = name if is_class(name) else "" if item is None or item.status == "undone" else item.lot
+    if gtin_of(lot) is not None:
+        if manufacturer_of_class(state, lot) == member:
+            return lot
+    elif lot:
+        making = EVENT.get(state, int(lot.rpartition("/")[2]))
+        if making is not None and making.organization == member:
+            return lot
+    if recorded := recorded_lot(context, name):
+        return recorded
+    RECORDED_OUTPUT.put(state, member, name, entry=NumberEntry(context.number))
+    return own_lot(context.number)
 
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
-    """Links the input lots `used` to the output lots `made`, so that recalls reach the outputs. A
-    `change` of 1 adds the links, and -1 removes them."""
-    state, transformation = context.state, context.action.transformation
-    if transformation is None:
-        link(state, used, made, change)
-        return
-    shared = shared_lot(context.organization, transformation)
-    if lot_of(state, shared) is None:
-        entry = LotEntry(None, None, None, 0, None, 0, (), NO_HISTORY)
-        LOT.put(state, shared, entry=entry)
-    if change > 0 and made:
-        context.check_class(shared, "transformation")
-    link(state, used, [shared], change)
-    link(state, [shared], made, change)
+    """Links the input lots `used`, and the input packs, to the output lots `made`, so that recalls
+    reach the outputs. A `change` of 1 adds the links, and -1 removes them."""
+    state, action, made = context.state, context.action, list(dict.fromkeys(made))
+    if action.transformation is not None:
+        shared = shared_lot(context.organization, action.transformation)
+        if lot_of(state, shared) is None:
+            LOT.put(state, shared, entry=lot_or_new(context.request, shared))
+        link(state, [shared], made, change)
+        made = [shared]
+    link(state, used, made, change)
+    packs = list(filter(is_pack, names_in(action.items)))
+    if len(packs) * len(made) > LINKS_MAX:
+        packs, unnamed = [], used
+    else:
+        inside = (it for item in names_in(action.items) for it in context.container(item).contents)
+        unnamed = [it.item_class for it in inside] + [it.item_class for it in action.quantities]
+    link(state, packs, made, change)
+    link(state, [lot + SOME_PACKS for lot in unnamed if is_class(lot)], made, change)

@@ -21,7 +21,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import (
     restore_all,
     reverse_finish,
-    reverse_non_binding,
+    reverse_stated,
     reverse_use,
 )
 from ledger.supply.events.implied import is_repeat, load_steps
@@ -30,7 +30,7 @@ from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
-from ledger.supply.events.transforming import reverse_transformation
+from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import latest
 
 UNDO_MS: Final = 30 * DAY_MS
@@ -55,6 +55,7 @@ def undo(context: EventContext) -> int | None:
     assert entry is not None, "an indexed event is missing from the state"
     _check(context, entry)
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
+    reverse_stated(context, number.number)
     if entry.holds_stock:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")
@@ -69,8 +70,8 @@ def undo(context: EventContext) -> int | None:
             context.settle()  # Putting items back needs the counts after the reversal.
         for container, items in picked.items():
             put_back(context, number.number, container, items)
-    else:
-        reverse_non_binding(context, number.number)
+    elif context.rule.effect == "transform":
+        reverse_recording(context, number.number)
     return number.number
 
 

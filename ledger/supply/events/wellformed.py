@@ -20,11 +20,11 @@ from ledger.schema.supply_fields import (
     Totals,
 )
 from ledger.supply.amounts import is_canonical
+from ledger.supply.naming import is_pack
 
 ITEM_BYTES_MAX: Final = 160
 """The maximum length of an item's full identifier, such as `01/GTIN/21/SERIAL`."""
 _TRADE_ITEM: Final = "01/"
-_PACK: Final = re.compile(r"01/[0-9]{14}/(21|235)/[^/]+\Z")
 _PACKS: Final = re.compile(r"01/[0-9]{14}/(21|235)\Z")
 _CLASS: Final = re.compile(rf"01/[0-9]{{14}}(/10/[^/]{{1,{LOT_NUMBER_CHARACTERS_MAX}}})?\Z")
 _NESTING: Final = ("aggregation", "association")
@@ -176,7 +176,7 @@ def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
 
 
 def _check_item(item: str, field: str) -> None:
-    if item.startswith(_TRADE_ITEM) and _PACK.match(item) is None:
+    if item.startswith(_TRADE_ITEM) and not is_pack(item):
         raise InvalidMessage("capture.unclear_item", field, "expected 01/GTIN/21/SERIAL")
 
 

@@ -1,4 +1,4 @@
-"""Updates the recalls and quality holds of lots and products.
+"""Updates the recalls and quality holds of lots and products, and the recalls of packs.
 
 A lot that has not been commissioned yet gets an entry too, so that the recall or hold applies to
 packs commissioned later.
@@ -8,15 +8,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from chain.errors import Rejected
 from ledger.request import Request
-from ledger.schema.goods import LOT, PRODUCT, LotEntry, Recalled
-from ledger.schema.quality import RECALL
+from ledger.schema.goods import HELD_RECALLED, ITEM, LOT, PRODUCT, ItemEntry, LotEntry, Recalled
+from ledger.schema.quality import RECALL, RECALLED_PACK, PackRecalls
 from ledger.schema.supply_fields import RECALLS_MAX
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import active_recalls, lot_of, product_of
 from ledger.supply.histories import NO_HISTORY
-from ledger.supply.naming import gtin_of, is_product
+from ledger.supply.naming import gtin_of, is_pack, is_product
+from ledger.supply.quality.holds import place_hold
 
 RECALLS_PER_MEMBER_MAX: Final = 8
 """The maximum number of active recalls per organization on one lot or product. Without it, an
@@ -29,25 +29,41 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
     entry = LOT.get(request.state, item_class)
     if entry is not None:
         return entry
-    gtin = gtin_of(item_class)
-    assert gtin is not None, "a lot or product name must contain a GTIN"
-    return LotEntry(gtin, None, None, 0, None, 0, (), NO_HISTORY)
+    return LotEntry(gtin_of(item_class), None, None, 0, None, 0, (), NO_HISTORY)
 
 
-def recall_class(request: Request, item_class: str, recalled: Recalled, field: str) -> None:
-    """Adds the recall `recalled`, by the sender's organization, to a lot's or product's entry."""
-    opener = request.organization or ""
-    if is_product(item_class):
-        key = PRODUCT.key(item_class.removeprefix("01/"))
-        product = request.state.read(key, PRODUCT)
+def recalls_on(state: EntryReader, name: str) -> tuple[Recalled, ...]:
+    """Returns the marks of the recalls that name a pack, or that cover a lot or its product."""
+    if is_pack(name):
+        pack = RECALLED_PACK.get(state, name)
+        return () if pack is None else pack.recalls
+    lot, product = lot_of(state, name), product_of(state, name)
+    return (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
+
+
+def place_recall(request: Request, name: str, recalled: Recalled, opener: str) -> bool:
+    """Marks a pack, lot or product as recalled by the member `opener`. Returns False, without
+    changing anything, if it has too many active recalls."""
+    state = request.state
+    if is_pack(name):
+        if recalls := _with_recall(state, recalls_on(state, name), recalled, opener):
+            RECALLED_PACK.put(state, name, entry=PackRecalls(recalls))
+            if ITEM.get(state, name) is None:
+                # Such an entry counts as unknown, and keeps its hold when it is commissioned.
+                unknown = ItemEntry("", opener, None, None, "undone", 0, 0, False, NO_HISTORY)
+                ITEM.put(state, name, entry=unknown)
+            place_hold(state, name, HELD_RECALLED)
+    # Derived goods without a lot number are named like their product, but are marked as a lot.
+    elif is_product(name) and recalled.source is None:
+        product = product_of(state, name)
         assert product is not None, "the product must be registered before this call"
-        recalls = with_recall(request.state, product.recalls, recalled, opener, field)
-        request.state.write(key, PRODUCT, replace(product, recalls=recalls))
+        if recalls := _with_recall(state, product.recalls, recalled, opener):
+            PRODUCT.put(state, name.removeprefix("01/"), entry=replace(product, recalls=recalls))
     else:
-        lot = lot_or_new(request, item_class)
-        recalls = with_recall(request.state, lot.recalls, recalled, opener, field)
-        recalled_lot = replace(lot, recalls=recalls)
-        LOT.put(request.state, item_class, entry=recalled_lot)
+        lot = lot_or_new(request, name)
+        if recalls := _with_recall(state, lot.recalls, recalled, opener):
+            LOT.put(state, name, entry=replace(lot, recalls=recalls))
+    return bool(recalls)
 
 
 def own_holds(state: EntryReader, item_class: str) -> int:
@@ -71,16 +87,16 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
         LOT.put(request.state, item_class, entry=changed)
 
 
-def with_recall(
-    state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
+def _with_recall(
+    state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str
 ) -> tuple[Recalled, ...]:
     """Returns a lot's active `recalls` with `recalled`, a new recall by the member `opener`, added.
-    Raises `Rejected` if the lot has too many active recalls, in total or from that member."""
+    Returns nothing if the lot has too many active recalls, in total or from that member."""
     kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])
     if own >= RECALLS_PER_MEMBER_MAX or len(kept) >= RECALLS_MAX:
-        raise Rejected("recall.too_many", field)
+        return ()
     return (*kept, recalled)
 
 

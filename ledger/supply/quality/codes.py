@@ -46,7 +46,8 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "If the recall was a mistake, close it again with the option to lift it.",
         ),
         "recall.exists": Explanation(
-            "A recall with this id already exists.", "Generate a new random id."
+            "A recall with this id already exists.",
+            "Generate a new random id.",
         ),
         "recall.not_permitted": Explanation(
             (
@@ -57,15 +58,19 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Send the transaction as a principal with that role.",
         ),
+        "recall.packaging": Explanation(
+            "The serial number is that of a case or kit, whose contents may have left it.",
+            "Recall its lot, or the serial numbers of the packs that it contained.",
+        ),
         "recall.too_many": Explanation(
             (
-                "A lot or product in the scope, or a lot made from it, has too many active "
-                "recalls (8 per organization, 64 in total)."
+                "Goods in the scope have too many active recalls (8 per organization, 64 in "
+                "total), or the recall already has 9,000 names."
             ),
-            (
-                "Lift a recall that was a mistake or is redundant. If a derived lot is at the "
-                "limit, recall only the original goods for now (--no-outcomes)."
-            ),
+            "Lift a redundant recall of these goods, or open a second recall for further names.",
+        ),
+        "recall.unchanged": Explanation(
+            "The recall already covers these goods.", "Do not send the action again."
         ),
         "recall.unknown": Explanation("No recall has this id.", "Check the id."),
         "suspect.exists": Explanation(

@@ -1,6 +1,6 @@
 """Quality holds on individual items, stored as bits in their entries.
 
-Expiry and recalls are stored on lots and products instead. Every container counts the held items
+Holds on whole lots and products are stored there instead. Every container counts the held items
 inside it, so one read shows whether any of its contents are on hold.
 """
 

@@ -1,12 +1,12 @@
-"""Rules for recalling lots and products.
+"""Rules for recalling packs, lots and products.
 
-A recall is written to lots and products rather than items, so one write per lot reaches goods that
-are in transit, packed or not yet commissioned. It extends to all lots made from those goods. No
-more such lots can appear, because recalled goods cannot be transformed. Each member identifies its
-patients off the chain from the opaque patient tags in its dispensing events, and reports only
-counts.
+One write per lot reaches goods that are in transit, packed or not yet commissioned. A pack that is
+recalled by serial number gets a quality hold of its own. A recall extends to the other packaging
+levels of its goods, and to all lots made from them. Each member identifies its patients off the
+chain from the opaque patient tags in its dispensing events, and reports only counts.
 """
 
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import LOT, PRODUCT, VOUCHED, Recalled
+from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
+    RECALL_OVERFLOW,
     AcknowledgmentEntry,
     Ahead,
     CoveredEntry,
@@ -29,10 +30,18 @@ from ledger.schema.quality import (
     RecallOpen,
 )
 from ledger.state import Overlay
-from ledger.supply.custody import lot_of, product_of
-from ledger.supply.naming import gtin_of, is_class, is_product, is_same_trade_item
-from ledger.supply.outcomes import next_outcome, whole_product
-from ledger.supply.quality.classes import recall_class, with_recall
+from ledger.supply.custody import active_recalls, custody_of, item_of, lot_of, origin_of, product_of
+from ledger.supply.naming import (
+    SOME_PACKS,
+    is_class,
+    is_pack,
+    is_product,
+    is_same_trade_item,
+    packaging_levels,
+)
+from ledger.supply.outcomes import LINKS_MAX, next_outcome, whole_product
+from ledger.supply.quality.classes import place_recall, recalls_on
+from ledger.supply.quality.holds import lift_hold
 from ledger.supply.quality.roles import (
     decides_for,
     manufacturer_of_class,
@@ -41,52 +50,125 @@ from ledger.supply.quality.roles import (
 FOLLOWED_MAX: Final = 256
 """One recall action follows at most this many links from a lot to the lots made from it. Repeating
 the action continues the search."""
+NAMED_MAX: Final = 9_000
+"""The most names in one recall, so that a query can read all of them."""
+RELEASED_MAX: Final = 32
+"""The most packs that one action releases when it lifts a recall."""
 
 
 def open_recall(request: Request, action: RecallOpen) -> None:
-    """Opens a recall, or extends an existing one to more of the lots made from its goods."""
-    organization = request.member
-    known = RECALL.get(request.state, action.recall)
+    """Opens a recall, or extends an existing one to more goods and the lots made from them."""
+    state, recall = request.state, action.recall
+    known = RECALL.get(state, recall)
     if known is None:
-        entry = _open(request, action, organization)
-    elif (
-        known.ahead is not None
-        and not known.lifted
-        and (known.organization, known.scope) == (organization, action.scope)
-    ):
-        entry = known
-    else:
+        entry = RecallEntry(
+            request.member,
+            action.scope,
+            action.recall_class,
+            request.block.timestamp_ms,
+            closed_ms=None,
+            lifted=False,
+            note=action.note,
+            covered=0,
+            ahead=None,
+            outcomes=action.outcomes,
+            named=0,
+            unreleased=0,
+        )
+        RECALL.put(state, recall, entry=entry)
+    elif known.lifted or known.organization != request.member:
         raise Rejected("recall.exists", "recall")
-    # Write the entry first, because `with_recall` looks up every recall on a lot.
-    RECALL.put(request.state, action.recall, entry=entry)
-    if entry.ahead is not None:
-        followed = _follow(request.state, action.recall, entry, entry.ahead)
-        RECALL.put(request.state, action.recall, entry=followed)
+    for index, name in enumerate(action.scope):
+        _name(request, recall, name, f"scope[{index}]")
+    if action.outcomes:
+        _follow(request, recall, FOLLOWED_MAX)
+    if _read(request, recall) == known:
+        raise Rejected("recall.unchanged", "recall")
 
 
-def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntry:
-    regulator = is_regulator(request)
-    for index, item_class in enumerate(action.scope):
-        field = f"scope[{index}]"
-        if not is_class(item_class) or product_of(request.state, item_class) is None:
-            raise Rejected("supply.unknown_product", field)
-        recalled = Recalled(action.recall, None)
-        if manufacturer_of_class(request.state, item_class) != organization and not regulator:
-            recalled = _as_voucher(request, recalled, item_class, field)
-        recall_class(request, item_class, recalled, field)
-        covered = CoveredEntry(item_class, None)
-        RECALL_COVERED.put(request.state, action.recall, index, entry=covered)
-    return RecallEntry(
-        organization,
-        action.scope,
-        action.recall_class,
-        request.block.timestamp_ms,
-        closed_ms=None,
-        lifted=False,
-        note=action.note,
-        covered=len(action.scope),
-        ahead=Ahead(0, "") if action.outcomes else None,
-    )
+def _name(request: Request, recall: bytes, name: str, field: str) -> None:
+    """Adds a pack, or a lot or product at all of its packaging levels, to a recall's scope."""
+    state, entry, recalled = request.state, _read(request, recall), Recalled(recall, None)
+    if not (is_class(name) or is_pack(name)) or product_of(state, name) is None:
+        raise Rejected("supply.unknown_product", field)
+    if _is_covered(state, name, recalled):
+        return
+    if manufacturer_of_class(state, name) != request.member and not is_regulator(request):
+        recalled = _as_voucher(request, recalled, name, field)
+    if entry.closed_ms is not None:
+        raise Rejected("recall.closed", "recall")
+    pack = item_of(state, name) if is_pack(name) else None
+    if pack is not None and (lot := lot_of(state, pack.lot)) is not None and lot.is_packaging:
+        raise Rejected("recall.packaging", field)
+    unreleased = entry.covered + 1 if is_pack(name) else entry.unreleased
+    RECALL.put(state, recall, entry=replace(entry, named=entry.named + 1, unreleased=unreleased))
+    if entry.named == NAMED_MAX or not _cover(request, name, recalled):
+        raise Rejected("recall.too_many", field)
+    for other in packaging_levels(name)[1:]:
+        if _shares_recalls(state, name, other) and (is_product(other) or lot_of(state, other)):
+            _cover(request, other, replace(recalled, sole=False))
+
+
+def _shares_recalls(state: Overlay, name: str, other: str) -> bool:
+    """Returns True if a recall of `name` applies to its packaging level `other`. A GTIN that
+    belongs to another member is a different product."""
+    if product_of(state, name) is None or product_of(state, other) is None:
+        return False
+    return manufacturer_of_class(state, other) in {None, manufacturer_of_class(state, name)}
+
+
+def recall_new_lots(request: Request, lots: Iterable[str]) -> None:
+    """Extends the recalls of other packaging levels to `lots`, which just got their first goods."""
+    found = [
+        (lot, replace(mark, sole=False))
+        for lot in lots
+        for other in packaging_levels(lot)[1:]
+        if _shares_recalls(request.state, other, lot)
+        for mark in active_recalls(request.state, recalls_on(request.state, other))
+        if mark.source is None
+    ]
+    _spread(request, found)
+
+
+def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]) -> None:
+    """Extends the recalls of the packs and lots in `sources` to `lots`, which were made of them."""
+    found = [
+        (lot, _inherited(mark, source, lot))
+        for source in sources
+        for mark in active_recalls(request.state, recalls_on(request.state, source))
+        if _read(request, mark.recall).outcomes
+        for lot in lots
+    ]
+    _spread(request, found)
+
+
+def _spread(request: Request, marks: Iterable[tuple[str, Recalled]]) -> None:
+    """Adds (lot, mark) pairs to their recalls during an event, and follows the links from there. If
+    there are too many links, a recall shows as incomplete until its author resumes it."""
+    distinct = {(lot, mark.recall): mark for lot, mark in marks}
+    if len(distinct) > LINKS_MAX:
+        raise Rejected("supply.too_many_lots", "items")
+    for (lot, _), mark in distinct.items():
+        _cover(request, lot, mark)
+    recalls = dict.fromkeys(recall for _, recall in distinct)
+    for recall in recalls:
+        _follow(request, recall, FOLLOWED_MAX // len(recalls))
+
+
+def _cover(request: Request, name: str, recalled: Recalled) -> bool:
+    """Adds goods to a recall's list, once. Returns False if they have no room for its mark."""
+    state, recall = request.state, recalled.recall
+    if _is_covered(state, name, recalled):
+        return True
+    entry = _read(request, recall)
+    is_marked = place_recall(request, name, recalled, entry.organization)
+    if not is_marked:
+        # Any member can link its own lot to many recalled goods, which must not stop a recall.
+        RECALL_OVERFLOW.put(state, recall, name, entry=recalled)
+    RECALL_COVERED.put(state, recall, entry.covered, entry=CoveredEntry(name, recalled.source))
+    ahead = (entry.ahead or Ahead(entry.covered, "")) if entry.outcomes else None
+    RECALL.put(state, recall, entry=replace(entry, covered=entry.covered + 1, ahead=ahead))
+    return is_marked
 
 
 def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: str) -> Recalled:
@@ -94,6 +176,10 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
     organization brought in from outside the consortium. Rejects it if there are none, or if the
     product's manufacturer is a member."""
     state = request.state
+    pack = item_of(state, item_class)
+    is_own_pack = pack is not None and request.member in (origin_of(pack) or ())
+    if is_own_pack and manufacturer_of_class(state, item_class) is None:
+        return recalled
     own, lot = VOUCHED.get(state, item_class, request.member), lot_of(state, item_class)
     if own is None or lot is None or manufacturer_of_class(state, item_class) is not None:
         raise Rejected("recall.not_permitted", field)
@@ -103,78 +189,78 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
     return replace(recalled, voucher=request.member, sole=sole)
 
 
-def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str) -> Recalled:
+def _inherited(mark: Recalled, source: str, outcome: str) -> Recalled:
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
-    the recalled lot `source` or packed in it.
+    `source` or packed in it. `mark` is the recall's entry on `source`.
 
     Normally the recall blocks all of `outcome`. The exception is a member's recall of goods that it
     brought in from outside the consortium, if those were only part of `source`, or if `source` is
     just the cases around `outcome`. Such a recall alerts all holders of `outcome`, but blocks only
     the goods that this member brought in.
     """
-    name = source.item_class
-    # Derived goods without a lot number are named like their product, but are marked as a lot.
-    is_named_product = source.source is None and is_product(name)
-    entry = product_of(state, name) if is_named_product else lot_of(state, name)
-    assert entry is not None, "a recalled lot or product is missing from the state"
-    mark = next(each for each in entry.recalls if each.recall == recall)
-    is_whole = mark.sole and not is_same_trade_item(name, outcome)
-    return Recalled(recall, source.source or name, None if is_whole else mark.voucher)
+    is_whole = mark.sole and not is_same_trade_item(source, outcome)
+    return Recalled(mark.recall, mark.source or source, None if is_whole else mark.voucher)
 
 
-def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
-    """Extends a recall to the lots made from its goods, resuming the search at the cursor `ahead`.
-    Returns the recall's `entry` with the new cursor and the new number of lots covered."""
-    covered, position, outcome = entry.covered, ahead.position, ahead.outcome
-    for _ in range(FOLLOWED_MAX):
-        if position == covered:
-            return replace(entry, covered=covered, ahead=None)
-        source = RECALL_COVERED.get(state, recall, position)
+def _follow(request: Request, recall: bytes, links: int) -> None:
+    """Continues a recall's search for lots made from its goods, along at most `links` links."""
+    state, ahead = request.state, _read(request, recall).ahead
+    for _ in range(links):
+        if ahead is None:
+            break
+        source = RECALL_COVERED.get(state, recall, ahead.position)
         assert source is not None, "a recall's list of covered lots has a gap"
-        found = next_outcome(state, _links_of(source), outcome)
+        found = next_outcome(state, _links_of(state, source), ahead.outcome)
         if found is None:
-            position, outcome = position + 1, ""
+            is_last = ahead.position + 1 == _read(request, recall).covered
+            ahead = None if is_last else Ahead(ahead.position + 1, "")
             continue
         outcome, is_made = found
-        if is_made and not _is_covered(state, outcome, recall):
-            lot = lot_of(state, outcome)
-            assert lot is not None, "a derived lot is missing from the state"
-            recalled = _inherited(state, recall, source, outcome)
-            recalls = with_recall(state, lot.recalls, recalled, entry.organization, "scope")
-            LOT.put(state, outcome, entry=replace(lot, recalls=recalls))
-            key = RECALL_COVERED.key(recall, covered)
-            state.write(key, RECALL_COVERED, CoveredEntry(outcome, recalled.source))
-            covered += 1
-    return replace(entry, covered=covered, ahead=Ahead(position, outcome))
+        ahead = replace(ahead, outcome=outcome)
+        if is_made:
+            mark = _marks(state, source.item_class, recall)[0]
+            _cover(request, outcome, _inherited(mark, source.item_class, outcome))
+    RECALL.put(state, recall, entry=replace(_read(request, recall), ahead=ahead))
 
 
-def _links_of(covered: CoveredEntry) -> str:
-    """Returns the name under which the state lists the lots that were made from `covered`, a
-    recalled lot or product."""
-    gtin = gtin_of(covered.item_class)
-    named = covered.source is None and is_product(covered.item_class)
-    return whole_product(gtin) if named and gtin is not None else covered.item_class
+def _links_of(state: Overlay, covered: CoveredEntry) -> str:
+    """Returns the name under which the state lists the lots that were made from `covered`."""
+    name = covered.item_class
+    if covered.source is None and is_product(name):
+        return whole_product(name.removeprefix("01/"))
+    pack = custody_of(state, name) if is_pack(name) else None
+    if pack is not None and pack.status == "consumed" and next_outcome(state, name) is None:
+        return pack.entry.lot + SOME_PACKS  # It was used in bulk, or inside a container.
+    return name
 
 
-def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
-    lot, gtin = lot_of(state, item_class), gtin_of(item_class)
-    product = None if gtin is None else PRODUCT.get(state, gtin)
-    on_lot = () if lot is None else lot.recalls
-    on_product = () if product is None else product.recalls
-    return any(each.recall == recall for each in on_lot + on_product)
+def _marks(state: Overlay, name: str, recall: bytes) -> list[Recalled]:
+    found = (*recalls_on(state, name), RECALL_OVERFLOW.get(state, recall, name))
+    return [each for each in found if each is not None and each.recall == recall]
+
+
+def _is_covered(state: Overlay, name: str, recalled: Recalled) -> bool:
+    """Returns True if the mark `recalled` would add nothing. Naming goods that a recall has reached
+    as derived goods does add something: their other packaging levels, or the product's lots."""
+    marks = _marks(state, name, recalled.recall)
+    return any(each.source is None or recalled.source is not None for each in marks)
 
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
     """Records or updates an organization's response to an open recall: the quantities that it has
     and has dispensed, and how many patients it has identified and notified."""
-    if _read(request, action.recall).closed_ms is not None:
+    recall = _read(request, action.recall)
+    if recall.closed_ms is not None:
         raise Rejected("recall.closed", "recall")
+    events = EVENT_COUNT.get(request.state)
     entry = AcknowledgmentEntry(
         action.held,
         action.dispensed,
         action.resolved,
         action.notified,
         request.block.timestamp_ms,
+        0 if events is None else events.number,
+        recall.covered,
     )
     ACKNOWLEDGMENT.put(request.state, action.recall, request.author, entry=entry)
 
@@ -188,10 +274,18 @@ def close(request: Request, action: RecallClose) -> None:
     closed_ms = entry.closed_ms
     if closed_ms is None:
         closed_ms = request.block.timestamp_ms
-    elif entry.lifted or not action.lift:
+    elif (entry.lifted and not entry.unreleased) or not action.lift:
         raise Rejected("recall.closed", "recall")
-    ended = replace(entry, closed_ms=closed_ms, lifted=action.lift)
-    RECALL.put(request.state, action.recall, entry=ended)
+    state = request.state
+    unreleased = max(entry.unreleased - RELEASED_MAX, 0) if action.lift else entry.unreleased
+    ended = replace(entry, closed_ms=closed_ms, lifted=action.lift, unreleased=unreleased)
+    RECALL.put(state, action.recall, entry=ended)
+    for position in range(unreleased, entry.unreleased):
+        covered = RECALL_COVERED.get(state, action.recall, position)
+        assert covered is not None, "a recall's list of covered lots has a gap"
+        name = covered.item_class
+        if is_pack(name) and not active_recalls(state, recalls_on(state, name)):
+            lift_hold(state, name, HELD_RECALLED)
 
 
 def _read(request: Request, recall: bytes) -> RecallEntry:

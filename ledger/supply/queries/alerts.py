@@ -37,11 +37,11 @@ from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
-from ledger.supply.naming import is_class, is_product
+from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, searched_lots
+from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, searched_lots
 
 ENTRIES_READ_MAX: Final = 16_000
 """A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
@@ -167,7 +167,8 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
         "recall.held": dict.fromkeys(each.item_class for each in goods),
         "recall.unclear": dict.fromkeys(entry.scope if has_more else ()),
     }
-    for count, (_, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
+    answer = ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member))
+    for count, (position, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
         if count >= LOTS_READ_MAX:
             lots["recall.unclear"] = dict.fromkeys(entry.scope)
             break
@@ -178,13 +179,13 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
                 lots.setdefault("recall.incoming", {})[lot] = None
             elif each.state == IN_TRANSIT and each.member == view.member:
                 lots.setdefault("recall.outgoing", {})[lot] = None
-        if any(view.state.scan(DISPENSING.prefix_for(lot, view.member))):
-            lots.setdefault("recall.dispensed", {})[lot] = None
-        if any(view.state.scan(EXPORT.prefix_for(lot, view.member))):
-            lots.setdefault("recall.exported", {})[lot] = None
-    if ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member)):
-        lots.pop("recall.dispensed", None)
-        lots.pop("recall.exported", None)
+        # An acknowledgment answers only for the events and goods that were known at its time.
+        is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
+        after = answer.events if answer is not None and is_answered else 0
+        if any(indexed(view.state, DISPENSING, lot, view.member, after)):
+            lots.setdefault("recall.dispensed", {})[lot.removesuffix(SOME_PACKS)] = None
+        if any(indexed(view.state, EXPORT, lot, view.member, after)):
+            lots.setdefault("recall.exported", {})[lot.removesuffix(SOME_PACKS)] = None
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))
         for kind, found in lots.items()

@@ -87,5 +87,8 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     kind, effects = EVIDENCE[result.code]
     # Returns and counts are not deliveries, so nobody announces them.
     is_return = kind == UNANNOUNCED and action.disposition == RETURNED
-    if rule_of(action).effect in effects and not is_return:
-        yield Attempt(kind, subjects_at(action, path["field"]))
+    subjects = subjects_at(action, path["field"])
+    # A label that is no GS1 key, such as that of an infusion bag, imitates no one's product.
+    is_local = result.code == "supply.unknown_item" and any(it[0].isalpha() for it in subjects)
+    if rule_of(action).effect in effects and not (is_return or is_local):
+        yield Attempt(kind, subjects)

@@ -3,11 +3,12 @@
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import HOLDING, LOT
+from ledger.schema.goods import HOLDING, LOT, SHIPMENT
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
+from ledger.supply.custody import custody_of
 from ledger.supply.holdings import parts_of
-from ledger.supply.naming import gtin_of, is_product, lots_stem, product_name
+from ledger.supply.naming import gtin_of, is_pack, is_product, lots_stem, product_name
 
 IN_HAND: Final = "in hand"
 IN_TRANSIT: Final = "in transit"
@@ -33,7 +34,11 @@ class Inventory(NamedTuple):
 
 def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
     """Yields a lot's quantity at each location, in name order, starting after location `after`.
-    Yields nothing for a lot of cases that only package other products, as those are not stock."""
+    Yields nothing for a lot of cases that only package other products, as those are not stock.
+    The name of a pack yields that pack alone."""
+    if is_pack(item_class):
+        yield from _pack_inventory(state, item_class)
+        return
     lot = LOT.get(decoded(state), item_class)
     if lot is not None and lot.is_packaging:
         return
@@ -55,6 +60,15 @@ def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterat
             holding.held,
             holding.packed,
         )
+
+
+def _pack_inventory(state: StateReader, pack: str) -> Iterator[Inventory]:
+    found = custody_of(decoded(state), pack)
+    if found is not None and found.status != "undone":
+        shipment = None if found.shipment is None else SHIPMENT.get(decoded(state), found.shipment)
+        receiver = None if shipment is None else shipment.receiver
+        where = IN_TRANSIT if receiver else IN_HAND if found.status == "active" else found.status
+        yield Inventory(pack, "", found.custodian, receiver, where, 1, None, None, None)
 
 
 def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterator[str]:

@@ -4,7 +4,6 @@ All recall figures come from here. They are read from the stock totals per lot a
 dispensing events, so the cost depends on the number of lots and members rather than packs.
 """
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final, Literal, NamedTuple, get_args
@@ -15,17 +14,28 @@ from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
     EVENT_NUMBER,
+    ITEM,
     LOT,
     Content,
     DispensingEntry,
     EventEntry,
 )
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, CoveredEntry
-from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
-from ledger.supply.naming import ANY_GOODS, gtin_of, is_product, product_name, wider_class
+from ledger.supply.histories import latest
+from ledger.supply.naming import (
+    ANY_GOODS,
+    SOME_PACKS,
+    is_class,
+    is_pack,
+    is_product,
+    packaging_levels,
+    wider_class,
+)
+from ledger.supply.outcomes import outcomes_of
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event
@@ -38,11 +48,14 @@ short."""
 CLAIMS_READ_MAX: Final = 1_000
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
+UNCERTAIN: Final = (1 << 32) - 1
+"""The position, after a recall's whole list, of the goods that it may or may not concern."""
+Index = Table[DispensingEntry, str, str, int]
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
 """Why a dispensing event in a recall needs a manual check: it was recorded without changing stock
-(`refused`), its lot may not be the recalled one (`lot_unknown`), or it names no patient, as for
+(`refused`), its lot or pack may not be recalled (`lot_unknown`), or it names no patient, as for
 ward stock (`no_patient`)."""
 
 
@@ -125,7 +138,7 @@ def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
     """Yields (position, entry) from a recall's list of what it covers, starting at `position`. The
-    list has the recalled lots and products, and then the lots made from them."""
+    list has the recalled packs, lots and products, and the lots made from them."""
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -135,46 +148,102 @@ def covered(
 def covered_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str]]:
-    """Yields (position, lot) for each distinct lot that a recall covers, expanding products into
+    """Yields (position, lot) for each distinct lot or pack in a recall, expanding products into
     lots. A position is an index in the recall's list of lots and products. `position` and `after`
     are the last pair that an earlier call yielded."""
-    entry = RECALL.get(decoded(state), recall)
-    scope = () if entry is None else entry.scope
-    for at, each in covered(state, recall, position):
+    entries = list(covered(state, recall))
+    whole = {it.item_class for _, it in entries if it.source is None and is_product(it.item_class)}
+    first = {each.item_class: at for at, each in reversed(entries)}
+    for at, each in entries[position:]:
         name, seen = each.item_class, after if at == position else ""
         if each.source is None and is_product(name):
             yield from ((at, lot) for lot in lots_of(state, (name,), seen))
-        elif name > seen and product_name(gtin_of(name) or "") not in scope:
+        elif is_pack(name) and _lot_of_pack(state, name) in first:
+            continue
+        elif name > seen and first[name] == at and wider_class(name) not in whole:
             yield at, name
+
+
+def _lot_of_pack(state: StateReader, pack: str) -> str | None:
+    entry = ITEM.get(decoded(state), pack)
+    return None if entry is None or entry.status == "undone" else entry.lot
 
 
 def searched_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str, bool]]:
     """Yields (position, name, is_recalled) for each name under which events that dispensed a
-    recall's goods may be indexed.
+    recall's goods may be indexed, resuming at `position` after the name `after`.
 
-    A position is an index in the recall's list of lots and products. `is_recalled` is True for the
-    recalled lots. It is False for their products and for the wildcard `*`, under which events with
-    an unknown lot or product are indexed. The search resumes at `position`, after the name `after`.
+    The recalled packs and lots come first. The other names stand for goods whose product, lot or
+    serial number is unknown, and for the lots that were made from such goods.
     """
-    if position == 0 and after < ANY_GOODS:
-        yield 0, ANY_GOODS, False
-    entries = [(at, each.item_class) for at, each in covered(state, recall)]
-    first = {wider_class(name): at for at, name in reversed(entries)}
-    whole = {name for _, name in entries if is_product(name)}
-    products = {at: name for name, at in first.items() if gtin_of(name) and name not in whole}
-    for at, lot in covered_lots(state, recall, position, after):
-        if products.get(at, "") > (after if at == position else ""):
-            yield at, products[at], False
-        yield at, lot, True
+    yield from ((at, lot, True) for at, lot in covered_lots(state, recall, position, after))
+    names = {each.item_class for _, each in covered(state, recall)}
+    products = {wider_class(name) for name in names if is_class(name)}
+    vague = {level for product in products for level in packaging_levels(product)}
+    of_packs = {(wider_class(it), _lot_of_pack(state, it)) for it in names if is_pack(it)}
+    for product, lot in of_packs:
+        lots = lots_of(state, (product,)) if lot is None else (product, lot)
+        if product not in names:
+            vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
+    entry = RECALL.get(decoded(state), recall)
+    waiting = list(vague - names) if entry is not None and entry.outcomes else []
+    while waiting:
+        made = set(outcomes_of(decoded(state), waiting.pop())) - vague - names
+        vague |= made
+        waiting += made
+    seen = after if position == UNCERTAIN else ""
+    yield from ((UNCERTAIN, it, False) for it in sorted({ANY_GOODS, *vague} - names) if it > seen)
 
 
-def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
-    """Yields (member, number of dispensing events) for each member that dispensed from a lot."""
-    prefix = DISPENSING.prefix_for(lot)
-    members = (key[len(prefix) :].partition(b"\0")[0].decode() for key, _ in state.scan(prefix))
-    yield from Counter(members).items()
+def indexed(
+    state: StateReader, index: Index, name: str, member: str, after: int = 0
+) -> Iterator[tuple[int, DispensingEntry]]:
+    """Yields (event number, quantity) for the events after number `after` in which `member` gave
+    out the goods `name`, which is one of the names from `searched_lots`."""
+    if is_pack(name):
+        numbers = sorted(set(_pack_events(state, index, name, member)))
+        yield from ((each, DispensingEntry(1, None)) for each in numbers if each > after)
+        return
+    lot = name.removesuffix(SOME_PACKS)
+    for number, entry in _rows(state, index, lot, member, after):
+        if lot == name or entry.amount is not None:
+            yield number, entry
+
+
+def _rows(
+    state: StateReader, index: Index, name: str, member: str, after: int = 0
+) -> Iterator[tuple[int, DispensingEntry]]:
+    prefix = index.prefix_for(name, member)
+    for key, raw in state.scan(prefix, index.key(name, member, after)):
+        yield int.from_bytes(key[len(prefix) :], "big"), index.decode(raw)
+
+
+def _pack_events(state: StateReader, index: Index, pack: str, member: str) -> Iterator[int]:
+    """Yields the numbers of a member's indexed events that name a pack or a container around it."""
+    view, name, lot = decoded(state), pack, _lot_of_pack(state, pack)
+    for _ in range(NESTED_LEVELS_MAX + 1):
+        yield from (number for number, _ in _rows(state, index, name, member))
+        entry = ITEM.get(view, name)
+        if entry is None or lot is None:
+            return
+        numbers = latest(view, name, entry.history, LAST)
+        yield from (each for each in numbers if index.get(view, lot, member, each) is not None)
+        if entry.packed is None:
+            return
+        name = entry.packed.container
+
+
+def _dispensers(state: StateReader, name: str) -> Iterator[str]:
+    """Yields the members that may have dispensed the goods `name`, skipping over their events."""
+    lot = _lot_of_pack(state, name) if is_pack(name) else None
+    for each in filter(None, (name.removesuffix(SOME_PACKS), lot)):
+        prefix, after = DISPENSING.prefix_for(each), b""
+        while row := next(iter(state.scan(prefix, after)), None):
+            member = row[0][len(prefix) :].partition(b"\0")[0].decode("ascii")
+            yield member
+            after = DISPENSING.key(each, member, LAST)
 
 
 def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Content], bool]:
@@ -206,8 +275,9 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - 
                 _add(figures.held, each.pieces, each.amount)
             elif each.state in TO_PATIENTS:
                 _add(figures.dispensed, each.pieces, each.amount)
-        for member, count in dispensers(state, lot):
-            found.setdefault(member, _Figures()).dispensings += count
+        for member in set(_dispensers(state, lot)):
+            if count := sum(1 for _ in indexed(state, DISPENSING, lot, member)):
+                found.setdefault(member, _Figures()).dispensings += count
     result = []
     for name, acknowledgment in answers.items():
         goods, has_more = claimed(state, recall, name)
@@ -242,6 +312,8 @@ def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
     packaging, and ignores lots beyond `LOTS_READ_MAX` and units beyond `UNITS_MAX`."""
     sums: dict[str, int] = {}
     for name in islice(lots, LOTS_READ_MAX):
+        if is_pack(name) and _lot_of_pack(state, name):
+            _add(sums, 1, None)
         lot = LOT.get(decoded(state), name)
         if lot is not None and not lot.is_packaging:
             _add(sums, lot.pieces, lot.amount)
@@ -271,43 +343,39 @@ def dispensings(
     member: str,
     limit: int,
     after: DispensingCursor = BEGINNING,
-    index: Table[DispensingEntry, str, str, int] = DISPENSING,
+    index: Index = DISPENSING,
 ) -> DispensingsPage:
     """Returns a page of up to `limit` events in which `member` gave recalled goods to a patient,
     with one result per event and lot. `after` is the previous page's cursor. If `index` is the
     table `EXPORT`, it lists shipments out of the consortium instead."""
     found: list[Dispensing] = []
     cursor = after
-    recalled = {each.item_class for _, each in covered(state, recall)}
     for examined, (position, lot) in enumerate(_from(state, recall, after)):
         if examined > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), cursor)
-        prefix = index.prefix_for(lot, member)
-        start = index.key(lot, member, after.number) if lot == after.lot else b""
-        for key, raw in state.scan(prefix, start):
+        start = after.number if lot == after.lot else 0
+        for number, entry in indexed(state, index, lot, member, start):
             if len(found) == limit:
                 return DispensingsPage(tuple(found), cursor)
-            number = int.from_bytes(key[len(prefix) :], "big")
-            captured, entry = event(state, number), index.decode(raw)
+            captured = event(state, number)
             assert captured is not None, "an indexed event is missing from the state"
             applies: dict[Caution, bool] = {
                 "refused": not captured.binding,
-                "lot_unknown": lot == wider_class(lot) and lot not in recalled,
+                "lot_unknown": position == UNCERTAIN,
                 "no_patient": captured.tag == NO_PATIENT,
             }
             cautions = tuple(name for name in applies if applies[name])
-            if not _is_superseded(state, index, lot, captured):
+            if captured.error is None and not _is_superseded(state, index, lot, captured):
+                name = lot.removesuffix(SOME_PACKS)
                 found.append(
-                    Dispensing(lot, number, captured, entry.pieces, entry.amount, cautions)
+                    Dispensing(name, number, captured, entry.pieces, entry.amount, cautions)
                 )
             cursor = DispensingCursor(position, lot, number)
         cursor = DispensingCursor(position, lot, LAST)
     return DispensingsPage(tuple(found), None)
 
 
-def _is_superseded(
-    state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
-) -> bool:
+def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEntry) -> bool:
     """Returns True if the record-only (non-binding) event `captured` was also submitted as a
     state-changing event that is identical, or that `index` lists under `lot`. A recall then shows
     only the latter."""
@@ -317,7 +385,8 @@ def _is_superseded(
         return False
     if accepted.facts == captured.facts:
         return True  # This holds even if its lot was still unknown, or the event has been reversed.
-    is_listed = index.get(view, lot, member, twin.number) is not None
+    following = islice(indexed(state, index, lot, member, twin.number - 1), 1)
+    is_listed = twin.number in dict(following)
     return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
 
 

@@ -15,6 +15,7 @@ from ledger.schema.goods import (
     HELD_BY_EVENT,
     HELD_EXCURSION,
     HELD_QUARANTINED,
+    HELD_RECALLED,
     HELD_SUSPECT,
     LOT,
     PRODUCT,
@@ -48,6 +49,7 @@ from ledger.supply.custody import (
     origin_of,
 )
 from ledger.supply.histories import latest
+from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.conditions import adverse_term
 from ledger.supply.quality.quarantines import BITS
 from ledger.supply.queries.quality import is_open
@@ -181,6 +183,9 @@ def _marked_class(state: DecodedState, subject: str, holds: int, member: str) ->
 
 
 def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
+    if holds & HELD_RECALLED:
+        named = list(_recalled(state, subject, recalls_on(state, subject), None))
+        yield from named or [Reason("recalled", subject)]
     if holds & HELD_SUSPECT:
         yield _reported(state, subject)
     if holds & HELD_EXCURSION:

@@ -53,7 +53,7 @@ from ledger.schema.quality import (
     VerificationRespond,
 )
 from ledger.state import StateReader, decoded
-from ledger.supply.naming import is_class
+from ledger.supply.naming import is_class, is_pack
 from ledger.supply.queries.evidence import evidence_in
 from ledger.supply.queries.quality import excursions_of_event, verification
 from ledger.supply.queries.recalled import covered
@@ -279,7 +279,7 @@ def _subject_and_goods(action: Action, state: StateReader) -> _Subject | None:
         case RecallOpen() | RecallClose():
             found = islice(covered(state, action.recall), RECALLED_NAMED_MAX)
             named = (each.item_class for _, each in found)
-            return action.recall, tuple(each for each in named if is_class(each))
+            return action.recall, tuple(each for each in named if is_class(each) or is_pack(each))
         case QuarantinePlace() | QuarantineLift():
             return None, (action.subject,)
         case SuspectReport():

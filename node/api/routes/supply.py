@@ -45,7 +45,7 @@ from ledger.schema.goods import DISPENSING, EXPORT, ITEM, DispensingEntry, Suppl
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of, gtin_of, holds_of_class
-from ledger.supply.naming import is_class, is_lot, is_product, names_in, wider_class
+from ledger.supply.naming import is_class, is_lot, is_pack, is_product, names_in, wider_class
 from ledger.supply.outcomes import all_outcomes
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
@@ -111,6 +111,7 @@ def _code(text: str) -> str:
 _FORMS: Final = "a path (01/…/21/…), EPC URN, Digital Link or barcode, percent-encoded"
 _ITEM: Final = named("epc", partial(_name, of_class=False), f"a single item: {_FORMS}", "path")
 _CLASS: Final = named("class", partial(_name, of_class=True), f"a lot or product: {_FORMS}", "path")
+_GOODS: Final = named("class", _name, f"any goods: {_FORMS}", "path")
 _GTIN: Final = named("gtin", matching("[0-9]{14}"), "a GTIN of 14 digits", "path")
 _GLN: Final = named("gln", matching("[0-9]{13}"), "a GLN of 13 digits", "path")
 _MEMBER: Final = matching("[a-z0-9][a-z0-9-]{0,63}")
@@ -293,9 +294,9 @@ def _holder(stock: Stock) -> Holder:
     return Holder(*location, stock.expires_ms, stock.holds, stock.pieces, *amounts)
 
 
-@ROUTES.get(endpoints.OUTCOMES, COMMON_DATA, _CLASS)
+@ROUTES.get(endpoints.OUTCOMES, COMMON_DATA, _GOODS)
 async def list_outcomes(call: Call) -> DerivedLots:
-    """Lists the lots made from a lot or product, directly or in several steps."""
+    """Lists the lots made from a pack, lot or product, directly or in several steps."""
     name = call.arguments["class"]
 
     def read(state: StateSnapshot) -> DerivedLots:
@@ -375,10 +376,12 @@ async def get_recall(call: Call) -> RecallDetails:
     def read(state: StateSnapshot) -> RecallDetails:
         entry = or_404(quality.recall(state, recall), "recall", "path.id")
         rows, cut, distribution = recalled.progress_of(state, recall)
-        found = islice(recalled.covered(state, recall, len(entry.scope)), OUTCOMES_LISTED_MAX)
-        derived = _derived(state, [(each.item_class, each.source or "") for _, each in found])
+        covered = [each for _, each in recalled.covered(state, recall)]
+        scope = tuple(each.item_class for each in covered if each.source is None)
+        made = [(each.item_class, each.source) for each in covered if each.source is not None]
+        derived = _derived(state, made[:OUTCOMES_LISTED_MAX])
         progress = tuple(RecallProgress(*it) for it in rows)
-        return RecallDetails(recall, entry, derived, progress, distribution, cut)
+        return RecallDetails(recall, entry, scope, derived, progress, distribution, cut)
 
     return await read_state(call, read)
 
@@ -434,6 +437,8 @@ def _dispensed_items(
     """Returns the items in the event `dispensing` that belong to or contain the recalled lot. If
     there are none, returns the container that the event names, if any. `action_at` finds the ledger
     action that captured the event."""
+    if is_pack(dispensing.lot):
+        return (dispensing.lot,)
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)

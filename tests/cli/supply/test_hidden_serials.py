@@ -1,6 +1,7 @@
 """Hidden serial numbers: only members with the product key can track a pack by its label."""
 
 import json
+from typing import Any
 
 import pytest
 
@@ -210,3 +211,26 @@ def test_manufacturer_service_can_share_the_key(cli: SupplyCommands) -> None:
     assert secret.organization_keys, "the share is sealed to this key"
     (pack,) = hidden_packs(cli, 1)
     assert cli.ok("supply", "locate", pack, "--as", "wholesaler")["id"] == pack
+
+
+def test_one_recall_takes_many_lots_and_hidden_serial_numbers(cli: SupplyCommands) -> None:
+    *packs, spared = hidden_packs(cli, 41)
+    lots = [names.lot(HIDDEN, f"MANY{number}") for number in range(65)]
+
+    def recall(*arguments: str) -> Any:
+        return cli.ok("supply", "recall", *arguments, "--as", ADMINISTRATOR)
+
+    def holds(pack: str) -> Any:
+        return cli.ok("supply", "locate", pack, "--as", "wholesaler")["holds"]
+
+    opened = recall("open", *lots, *packs[1:], "--class", "I")["recall"]
+    recall("resume", opened, *packs)
+    assert len(recall("show", opened)["scope"]) == 105
+    assert (bool(holds(packs[0])), bool(holds(spared))) == (True, False)
+    assert packs[0].rpartition("/")[2].encode() not in everything_on_the_chain(cli)
+    foreign = names.lot(names.gtin(10_999), "L")
+    error = cli.fails("supply", "recall", "resume", opened, foreign, "--as", ADMINISTRATOR)
+    assert f"lacks the goods from {foreign} on" in str(error)
+    recall("close", opened, "--lift")
+    assert recall("show", opened)["recall"]["unreleased"] == 0
+    assert not holds(packs[0])

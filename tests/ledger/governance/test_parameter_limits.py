@@ -17,20 +17,21 @@ from ledger.schema.consent import AccessLog, ConsentGrant
 from ledger.schema.consortium import ProposalRecount, ProposalVote
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, STANDING_KEYS_MAX
 from ledger.schema.identity import KeyRotate, OrganizationRekey
-from ledger.schema.quality import RecallOpen
+from ledger.schema.quality import RecallClose, RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
 from ledger.supply.events.event_context import FUTURE_MS
 from tests.ledger.consent_harness import ANNA, access, consent_of, grant
 from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
-from tests.ledger.supply.quality_harness import recall
+from tests.ledger.supply.quality_harness import closing, recall
 from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 LOWEST = Parameters(**{name: each.lowest for name, each in PARAMETER_RANGES.items()})
 HIGHEST = Parameters(**{name: each.highest for name, each in PARAMETER_RANGES.items()})
 LARGEST = {
+    RecallClose: closing(lift=True),
     RecallOpen: recall(*(lot(str(each)) for each in range(RECALLED_MAX))),
     ProposalVote: replace(vote("v"), readiness=(None,) * VALIDATORS_MAX),
     ProposalRecount: replace(recount("v"), readiness=(None,) * VALIDATORS_MAX),

@@ -246,8 +246,8 @@ def test_finds_patients_of_non_binding_dispensings(
     assert chain.capture("hospital", event) == OK
     chain.submit("manufacturer-admin", recall(lot(), SALINE))
     assert [(each.lot, each.pieces, each.cautions) for each in found(chain, "hospital")] == [
-        (PRODUCT, 1, ("refused", "lot_unknown")),
         (lot(), 1, ("refused",)),
+        (PRODUCT, 1, ("refused", "lot_unknown")),
     ]
     assert reported(chain, "hospital") == Progress("hospital", (), (), 2, None)
     assert chain.declare("hospital", event) == OK

@@ -6,12 +6,15 @@ import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { ownerId } from "../lib/wallet.js";
-import { amountOf, amountsText, goodsName, unitName, valueOf } from "./wording.js";
+import { amountOf, amountsText, goodsName, unitName, valueOf, verdictOn } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Amount} from "./wording.js" */
 
 /** @typedef {{recall: string, scope: string[], outcomes: string[], cut: boolean,
  *   quantities: Record<string, Amount[]>}} Draft */
+
+/** The most names in one `recall.open` action. */
+const RECALLED_MAX = 25;
 
 /**
  * Returns whether the user may open a recall or, if `recall` is given, close it.
@@ -43,17 +46,25 @@ export function NewRecall({ session }) {
           label=${t("goods.new.product")}
         />
         <${Field} name="lots" label=${t("goods.new.lots")} hint=${t("goods.new.lots_hint")} />
+        <${Field} type="textarea" name="serials" label=${t("goods.new.serials")} />
       <//>
     </div>
     <div aria-live="polite">${draft && html`<${Confirm} session=${session} draft=${draft} />`}</div>
   </section>`;
 }
 
-/** @param {Session} session @param {{gtin: string, lots: string}} values @returns {Promise<Draft>} */
-async function draftOf(session, { gtin, lots }) {
+/** @param {Session} session @param {Record<string, string>} values @returns {Promise<Draft>} */
+async function draftOf(session, { gtin, lots, serials }) {
   const product = `(01)${gtin.padStart(14, "0")}`;
-  const codes = lots.match(/\S+/g)?.map((lot) => `${product}(10)${lot}`) ?? [product];
+  const codes = lots.match(/\S+/g)?.map((lot) => `${product}(10)${lot}`) ?? [];
   const found = [];
+  for (const serial of new Set(serials.match(/\S+/g))) {
+    const { id, findings } = await verdictOn(session, `${product}(21)${serial}`);
+    if (findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
+    if (!id) throw new Problem("item.unknown");
+    found.push(await session.get(`/v1/lots/${encodeURIComponent(id)}/outcomes`));
+  }
+  if (!codes.length && !found.length) codes.push(product);
   for (const code of new Set(codes)) {
     const path = `/v1/lots/${encodeURIComponent(code)}`;
     // The ledger accepts unknown lots, since they may be made later, so catch typos here.
@@ -84,19 +95,21 @@ function Confirm({ session, draft: { recall, scope, outcomes, cut, quantities } 
   /** @param {Record<string, string>} values */
   async function open({ recall_class, noteText, follow }) {
     const note = noteText.trim() ? await noteToAll(session, noteText) : null;
-    await session.submit(
-      [
-        {
-          type: "recall.open",
-          recall,
-          scope,
-          outcomes: Boolean(follow),
-          recall_class,
-          note: note?.hash ?? null,
-        },
-      ],
-      { attachments: note ? [note.raw] : [] },
-    );
+    for (let start = 0; start < scope.length; start += RECALLED_MAX) {
+      const sealed = start ? null : note;
+      const action = {
+        type: "recall.open",
+        recall,
+        scope: scope.slice(start, start + RECALLED_MAX),
+        outcomes: Boolean(follow),
+        recall_class,
+        note: sealed?.hash ?? null,
+      };
+      await session.submit([action], { attachments: sealed ? [sealed.raw] : [] }).catch((error) => {
+        // An earlier attempt has already added this part.
+        if (error.code !== "recall.unchanged") throw error;
+      });
+    }
     await coverTheRest(session, recall);
     location.assign(href("goods/recalls", { id: recall }));
   }
@@ -217,8 +230,13 @@ export function Acknowledge({ session, id, own, identified, reload }) {
  */
 export function Manage({ session, id, recall, reload }) {
   /** @param {{why: string}} values */
-  const close = ({ why }) =>
-    session.submit([{ type: "recall.close", recall: id, lift: why === "mistake" }]).then(reload);
+  async function close({ why }) {
+    const lift = why === "mistake";
+    // One transaction releases a limited number of packs.
+    do await session.submit([{ type: "recall.close", recall: id, lift }]);
+    while (lift && (await session.get(`/v1/recalls/${id}`)).recall.unreleased);
+    await reload();
+  }
   const mayContinue = recall.ahead && recall.organization === session.wallet.organization;
   return html`
     ${mayContinue && html`<div class="actions"><${Button} action=${() => coverTheRest(session, id).then(reload)}>${t("goods.new.continue")}<//></div>`}

@@ -9,7 +9,7 @@ import { amountsText, expiryText, goodsName, stockText, valueOf } from "./wordin
 /** @import {Session} from "../lib/session.js" */
 
 /**
- * @typedef {{id: string, recall: any, outcomes: any[], progress: any[],
+ * @typedef {{id: string, recall: any, scope: string[], outcomes: any[], progress: any[],
  *   distribution: Share[], cut: boolean}} Progress
  * @typedef {{place: string, amount: import("./wording.js").Amount}} Share
  */
@@ -47,7 +47,7 @@ function answerOf(session, { recall, progress }) {
 
 /** @param {{session: Session, found: Progress, reload: () => unknown}} props */
 function Parts({ session, found, reload }) {
-  const { id, recall, outcomes, progress, cut } = found;
+  const { id, recall, scope, outcomes, progress, cut } = found;
   const [identified, setIdentified] = useState(/** @type {number | null} */ (null));
   const own = progress.find((each) => each.organization === session.wallet.organization);
   const isOpen = recall.closed_ms === null;
@@ -55,7 +55,7 @@ function Parts({ session, found, reload }) {
     <section class="notice ${isOpen ? "bad" : ""}">
       <p>${headline(session, recall)}</p>
       <ul>
-        ${recall.scope.map((/** @type {string} */ name) => html`<li><strong>${goodsName(name)}</strong></li>`)}
+        ${scope.map((name) => html`<li><strong>${goodsName(name)}</strong></li>`)}
         ${outcomes.map((each) => html`<li>${t("goods.recall.outcome", { goods: goodsName(each.id) })}</li>`)}
       </ul>
       ${recall.note && html`<${Note} session=${session} id=${id} />`}
@@ -72,11 +72,11 @@ function Parts({ session, found, reload }) {
     <${Stock}
       key=${recall.covered}
       session=${session}
-      lots=${own || cut ? [...recall.scope, ...outcomes.map((each) => each.id)] : []}
+      lots=${own || cut ? [...scope, ...outcomes.map((each) => each.id)] : []}
     />
     ${(own?.dispensings > 0 || cut) && html`<${Patients} session=${session} id=${id} count=${own?.dispensings ?? 0} onFound=${setIdentified} />`}
     ${isOpen && html`<${Acknowledge} ...${{ session, id, own, identified, reload }} />`}
-    ${isOpen && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, recall, reload }} />`}
+    ${(isOpen || (recall.lifted && recall.unreleased > 0)) && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, recall, reload }} />`}
   `;
 }
 
@@ -139,8 +139,7 @@ function Stock({ session, lots }) {
   const load = useLoad(async () => {
     const rows = [];
     for (const lot of lots) {
-      const holders = await session
-        .list(`/v1/lots/${encodeURIComponent(lot)}/holders`, {}, "holders")
+      const holders = await holdersOf(session, lot)
         .catch((error) => {
           if (![400, 404].includes(error.status)) throw error;
           // The ledger accepts names that no label could have. They must not hide the other lots.
@@ -165,4 +164,14 @@ function Stock({ session, lots }) {
   return html`<${Loaded} load=${load}>
     ${load.data?.length ? html`<${Table} titles=${titles} rows=${load.data} />` : html`<p>${t("goods.recall.no_packs")}</p>`}
   <//>`;
+}
+
+/** Lists who has a lot, a product or a pack. @param {Session} session @param {string} name */
+async function holdersOf(session, name) {
+  const path = encodeURIComponent(name);
+  if (!/^01\/\d{14}\/(21|235)\//.test(name))
+    return session.list(`/v1/lots/${path}/holders`, {}, "holders");
+  const { status, custodian, shipment, expires_ms } = await session.get(`/v1/items/${path}`);
+  const place = { organization: custodian, receiver: shipment?.shipment.receiver };
+  return status === "active" ? [{ ...place, outcome: "in hand", pieces: 1, expires_ms }] : [];
 }

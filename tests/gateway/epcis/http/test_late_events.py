@@ -122,12 +122,12 @@ async def test_a_hidden_pack_is_recorded_by_product_without_its_key(market: Mark
 async def test_only_dispensings_by_a_dispenser_are_recorded(market: Market) -> None:
     await deliver(market)
     before, patient = count(market), {"Medlock-Patient": "P"}
-    for client, event in (
-        (market.third, given(PACKS[0])),
-        (market.b, events.receiving("hospital-b", [PACK], AT_MS)),
+    for client, event, headers in (
+        (market.third, given(PACKS[0]), patient),
+        (market.b, events.receiving("hospital-b", [PACK], AT_MS), {"Medlock-No-Patient": "true"}),
     ):
         assert "recorded" not in problem(
-            await client.post("/events", document(event), headers=patient)
+            await client.post("/events", document(event), headers=headers)
         )
     for headers in ({"Medlock-No-Patient": "yes"}, {"Medlock-No-Patient": "true", **patient}):
         reply = await market.b.post("/events", document(given(PACKS[0])), headers=headers)

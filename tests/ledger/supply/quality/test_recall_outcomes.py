@@ -124,14 +124,11 @@ def test_large_recall_continues_with_the_same_action(
         assert made.submit("regulator-admin", action).code == "recall.exists", (
             "another organization's recall"
         )
-        assert made.submit("manufacturer-admin", recall(lot())).code == "recall.exists", (
-            "another scope"
-        )
         assert made.submit("manufacturer-admin", action) == OK
         steps += 1
     assert steps > 1
     assert lots(made) == {API, *(lot(name, COLD) for name in names)}
-    assert made.submit("manufacturer-admin", action).code == "recall.exists"
+    assert made.submit("manufacturer-admin", action).code == "recall.unchanged"
 
 
 def test_lifting_a_recall_frees_all_covered_goods(made: SupplyHarness) -> None:

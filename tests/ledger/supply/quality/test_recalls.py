@@ -95,7 +95,6 @@ def test_other_lots_are_unaffected(chain: SupplyHarness) -> None:
             "actions[0].scope[0]",
         ),
         ("manufacturer-admin", (CASE,), "supply.unknown_product", "actions[0].scope[0]"),
-        ("manufacturer-admin", (ONE,), "supply.unknown_product", "actions[0].scope[0]"),
         ("manufacturer-admin", (f"{lot()}/21/1",), "supply.unknown_product", "actions[0].scope[0]"),
         ("regulator-admin", (f"{PRODUCT}5",), "supply.unknown_product", "actions[0].scope[0]"),
     ],

@@ -1,0 +1,56 @@
+"""Opens recalls of any size, in as many transactions as they need."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from client import endpoints
+from client.api import Client
+from client.builder import TransactionBuilder
+from client.crypto.hidden_serials import ProductKeys
+from client.errors import CommitRejected, UsageError
+from client.scanned import Scanned
+from ledger.schema.quality import RecallOpen
+from ledger.schema.supply_fields import RECALLED_MAX
+from ledger.supply.quality.recalls import NAMED_MAX
+
+
+async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ...]:
+    """Returns the sorted ledger names of `goods`. Raises `UsageError` unless they fit one recall,
+    or `NotARecipient` if a product's serial numbers are hidden from the wallet."""
+    scope = tuple(sorted({await keys.ledger_name(each) for each in goods}))
+    if not 0 < len(scope) <= NAMED_MAX:
+        raise UsageError(
+            "recall.scope_size",
+            f"a recall names 1 to {NAMED_MAX:,} packs, lots or products, not {len(scope):,}",
+            "list the goods, and divide a longer list among several recalls",
+        )
+    return scope
+
+
+async def complete_recall(
+    api: Client, builder: Callable[[], TransactionBuilder], recall: bytes, scope: Sequence[str] = ()
+) -> None:
+    """Adds the missing names in `scope` to an existing recall, and then extends it to all derived
+    lots. `builder` returns an empty transaction of its author. The call is safe to repeat."""
+    details = await api.get(endpoints.RECALL, recall)
+    entry, missing = details.recall, sorted(set(scope) - set(details.scope))
+
+    async def send(names: Sequence[str], *, outcomes: bool) -> None:
+        transaction = builder()
+        transaction.add(RecallOpen(recall, tuple(names), outcomes, entry.recall_class, None))
+        await api.commit(transaction)
+
+    for start in range(0, len(missing), RECALLED_MAX):
+        part = missing[start : start + RECALLED_MAX]
+        try:
+            await send(part, outcomes=False)
+        except CommitRejected as error:
+            # These lots may be covered already, through their product or another packaging level.
+            if error.code != "recall.unchanged":
+                state = f"recall {recall.hex()} is open, but lacks the goods from {part[0]} on"
+                raise CommitRejected(
+                    error.code,
+                    f"{state}: {error.cause}",
+                    f"fix the list and run `medlock supply recall resume {recall.hex()} GOODS`",
+                ) from None
+    while (entry := (await api.get(endpoints.RECALL, recall)).recall).ahead and not entry.lifted:
+        await send(entry.scope, outcomes=True)

@@ -1,0 +1,155 @@
+"""Recalls of serial numbers and packaging levels, and what recorded transformations add."""
+
+from typing import Any
+
+import pytest
+
+from ledger.schema.goods import EXPORT, SupplyCapture
+from ledger.supply.naming import packaging_levels
+from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.recalled import dispensings, progress_of
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.quality_harness import (
+    CASE,
+    RECALL,
+    acknowledgment,
+    closing,
+    pieces,
+    recall,
+    sold_to,
+)
+
+PACKS = [pack(str(number)) for number in range(4)]
+BAG, MAKER = "urn:example:bag:1", "manufacturer-admin"
+
+
+@pytest.fixture
+def chain() -> SupplyHarness:
+    made = SupplyHarness()
+    assert made.commission("manufacturer", *PACKS).ok
+    assert made.pack("manufacturer", CASE, *PACKS[:2]).ok
+    sold_to(made, "hospital", CASE, *PACKS[2:])
+    return made
+
+
+def kinds(chain: SupplyHarness, member: str = "hospital") -> set[str]:
+    return {each.kind for each in alerts(chain.state, member, chain.timestamp_ms, 100).alerts}
+
+
+def mixing(chain: SupplyHarness, source: str, *outputs: str, **fields: Any) -> SupplyCapture:
+    return chain.event("transformation", None, "other", [source], outputs=groups(outputs), **fields)
+
+
+def test_a_serial_number_is_blocked_alone_until_all_recalls_are_lifted(
+    chain: SupplyHarness,
+) -> None:
+    assert chain.submit("rival-admin", recall(PACKS[0])).code == "recall.not_permitted"
+    assert chain.submit(MAKER, recall(PACKS[0], pack("later"))).ok
+    assert chain.submit(MAKER, recall(PACKS[0], name="second")).ok
+    assert [(it.organization, it.held) for it in progress_of(chain.state, RECALL).progress] == [
+        ("hospital", pieces(1))
+    ]
+    assert "recall.held" in kinds(chain)
+    assert chain.dispense("hospital", CASE).code == "supply.held_inside"
+    assert chain.dispense("hospital", PACKS[1]).ok
+    assert chain.commission("manufacturer", pack("later")).ok
+    assert chain.ship("manufacturer", "hospital", pack("later")).code == "supply.recalled"
+    for name in ("recall", "second"):
+        assert chain.dispense("hospital", PACKS[0]).code == "supply.recalled"
+        assert chain.submit(MAKER, closing(name, lift=True)).ok
+    assert chain.dispense("hospital", CASE).ok
+
+
+@pytest.mark.parametrize("binding", [True, False])
+def test_a_serial_number_is_found_in_a_sold_case(chain: SupplyHarness, binding: bool) -> None:
+    assert chain.ship("hospital", None, CASE, binding=binding).ok
+    assert chain.ship("hospital", None, PACKS[2], binding=binding).ok
+    assert chain.submit(MAKER, recall(PACKS[0])).ok
+    (sale,) = dispensings(chain.state, RECALL, "hospital", 9, index=EXPORT).dispensings
+    assert (sale.lot, sale.pieces) == (PACKS[0], 1)
+
+
+def test_only_its_author_extends_an_open_recall(chain: SupplyHarness) -> None:
+    assert chain.submit(MAKER, recall(lot("L0"))).ok
+    assert not chain.submit("rival-admin", recall(lot("R", RIVALS))).ok
+    assert chain.submit(MAKER, recall(lot("R", RIVALS))).code == "recall.not_permitted"
+    assert chain.submit(MAKER, recall(lot("L0"), lot())).ok
+    assert chain.dispense("hospital", PACKS[2]).code == "supply.recalled"
+    assert chain.submit(MAKER, closing()).ok
+    assert chain.submit(MAKER, recall(lot("L2"))).code == "recall.closed"
+
+
+def test_patients_who_turn_up_after_an_acknowledgment_raise_an_alert(chain: SupplyHarness) -> None:
+    assert chain.dispense("hospital", PACKS[2]).ok
+    assert chain.submit(MAKER, recall(lot("L0"))).ok
+    for news in (
+        lambda: chain.submit(MAKER, recall(lot())),
+        lambda: chain.dispense("hospital", PACKS[3], binding=False),
+    ):
+        assert chain.submit("hospital-admin", acknowledgment()).ok
+        assert "recall.dispensed" not in kinds(chain)
+        assert news().ok
+        assert "recall.dispensed" in kinds(chain)
+
+
+@pytest.mark.parametrize("suffix", ["", "/10/L1"])
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("opener", ["regulator-admin", "wholesaler-admin"])
+def test_sealed_cases_are_recalled_with_their_packs(
+    chain: SupplyHarness, suffix: str, is_late: bool, opener: str
+) -> None:
+    each, cases, *_ = packaging_levels("01/00614141123452")
+    assert chain.commission("wholesaler", f"{each}/21/1", vouched=True).ok
+    assert chain.commission("wholesaler", f"{each}/21/2", lot=None, vouched=True).ok
+    assert not is_late or chain.submit(opener, recall(each + suffix, outcomes=False)).ok
+    assert chain.commission("wholesaler", f"{cases}/21/1", vouched=True).ok
+    assert chain.commission("wholesaler", f"{cases}/21/2", lot="L2", vouched=True).ok
+    assert chain.commission("pharmacy", f"{cases}/21/3", vouched=True).ok
+    assert is_late or chain.submit(opener, recall(each + suffix, outcomes=False)).ok
+    assert chain.ship("wholesaler", "hospital", f"{cases}/21/1").code == "supply.recalled"
+    assert chain.ship("wholesaler", "hospital", f"{cases}/21/2").ok == bool(suffix)
+    assert "recall.held" in kinds(chain, "pharmacy")
+    assert chain.dispense("pharmacy", f"{cases}/21/3").ok == (opener == "wholesaler-admin")
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+@pytest.mark.parametrize("member", ["hospital", "rival"])
+def test_a_recording_reaches_only_the_members_own_outputs(
+    chain: SupplyHarness, member: str, is_open: bool
+) -> None:
+    bad, opening = pack("bad", RIVALS), recall(lot("L1", RIVALS))
+    assert chain.commission("rival", bad).ok
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG)).ok
+    assert not is_open or chain.submit("rival-admin", opening).ok
+    amounts, next_bag = quantities((lot(), 1, 0, "")), "urn:example:bag:2"
+    event = mixing(chain, bad, BAG, next_bag, PACKS[3], binding=False, output_quantities=amounts)
+    assert chain.capture(member, event).ok
+    assert is_open or chain.submit("rival-admin", opening).ok
+    assert chain.dispense("hospital", PACKS[3]).ok
+    assert chain.capture("hospital", mixing(chain, PACKS[2], next_bag)).ok
+    assert chain.dispense("hospital", next_bag).ok
+    assert chain.dispense("hospital", BAG).ok == (member == "rival")
+    assert not dispensings(chain.state, RECALL, "hospital", 9).dispensings
+
+
+def test_recordings_cannot_use_up_a_manufacturers_recalls(chain: SupplyHarness) -> None:
+    assert chain.capture("rival", mixing(chain, PACKS[0], BAG, binding=False)).ok
+    for number in range(10):
+        source = pack(f"x{number}")
+        assert chain.capture("rival", mixing(chain, source, BAG, binding=False)).ok
+        assert chain.submit(MAKER, recall(source, name=str(number))).ok
+
+
+def test_a_recording_and_a_second_use_can_be_reversed(chain: SupplyHarness) -> None:
+    first, second = mixing(chain, PACKS[2], BAG), mixing(chain, PACKS[2], "urn:example:bag:2")
+    recording = mixing(chain, PACKS[3], BAG, binding=False)
+    assert all(chain.capture("hospital", each).ok for each in (first, second, recording))
+    assert not chain.capture("pharmacy", mixing(chain, PACKS[2], "urn:example:bag:3")).ok
+    assert chain.declare("hospital", first).code == "supply.not_undoable"
+    assert all(chain.declare("hospital", each).ok for each in (second, recording))
+    assert chain.custody(PACKS[2]).status == "consumed"
+    assert chain.submit(MAKER, recall(PACKS[3])).ok
+    assert chain.dispense("hospital", BAG).ok
+    assert chain.submit(MAKER, recall(PACKS[2])).ok
+    third = mixing(chain, PACKS[2], "urn:example:bag:3")
+    assert chain.capture("hospital", third).code == "supply.recalled"
