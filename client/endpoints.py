@@ -124,6 +124,7 @@ VERIFICATIONS: Final = Listing(
 STOCK: Final = Endpoint("/v1/stock", stock.StockList)
 GROUP_STOCK: Final = Endpoint("/v1/stock/{group}", stock.GroupStock)
 NOTICES: Final = Listing("/v1/notices", stock.Notice)
+WAITING: Final = Listing("/v1/supply/waiting", supply.WaitingEvent, GoodsPage)
 SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)
 
 # The node

@@ -139,6 +139,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.STAFF_SESSIONS] = gateway.staff_sessions
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
+        app[API].waiting_dispensings = gateway.supply.waiting_dispensings
 
     async def reindex() -> Mapping[str, int]:
         records = await gateway.record_index.rebuild()

@@ -2,7 +2,7 @@
 
 import click
 
-from cli.supply.capture import capture
+from cli.supply.capture import capture, waiting
 from cli.supply.customers import customers
 from cli.supply.patients import patients
 from cli.supply.quality import claim, excursion, quarantine, recall, suspect, verification
@@ -13,7 +13,7 @@ from cli.supply.stock import count, notice, stock
 
 supply = click.Group(
     "supply",
-    [capture, locate, trace, verify, alerts, recall, product, party, claim],
+    [capture, waiting, locate, trace, verify, alerts, recall, product, party, claim],
     help="Identify an item by its GS1 element string, such as (01)…(21)…, by an EPC URN, or by a "
     "GS1 Digital Link or its path.",
 )

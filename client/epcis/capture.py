@@ -155,7 +155,8 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
     @property
     def is_early(self) -> bool:
         """Whether the event should be sent again later. The rejection was not published."""
-        return self.event is not None and self.event.may_wait and self.code in {*EARLY, BEHIND}
+        may_change = self.code in {*EARLY, BEHIND} or self.code.startswith("return.")
+        return may_change and self.event is not None and self.event.may_wait
 
 
 @dataclass(slots=True)
@@ -256,13 +257,6 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
     return outcome
-
-
-def tentative(events: Sequence[PlannedEvent]) -> list[PlannedEvent]:
-    """Returns `events` in a form that is not published as evidence if it arrives too early. An
-    intake brings its own history, so it has nothing to wait for."""
-    is_intake = events[0].record is not None
-    return [structs.replace(each, may_wait=each.binding and not is_intake) for each in events]
 
 
 async def is_captured(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:

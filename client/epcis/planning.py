@@ -63,7 +63,8 @@ class CaptureOptions:
     can decrypt them. `patient` is the organization's own identifier for the patient who gets the
     goods, and `no_patient` says that the goods went to a ward, for no patient in particular.
     `intake` says that the document comes from a supplier outside the consortium
-    (`client.epcis.outsiders`). `due_ms` is when the document's shipments should arrive.
+    (`client.epcis.outsiders`). `due_ms` is when the document's shipments should arrive. Unless the
+    capture is `final`, a rejection that a missing earlier event could explain is not published.
     """
 
     binding: bool = True
@@ -72,6 +73,7 @@ class CaptureOptions:
     no_patient: bool = False
     intake: bool = False
     due_ms: int | None = None
+    final: bool = False
 
 
 class CaptureTooLarge(errors.MedlockError):
@@ -182,6 +184,8 @@ def plan(
                 stepwise=stepwise,
                 due_ms=options.due_ms,
                 place=event.place,
+                # An intake brings its own history, so it has nothing to wait for.
+                may_wait=options.binding and not (options.final or options.intake),
             )
             if options.patient is not None:
                 each = replace(each, tags=tags_of(wallet, options.patient, event_id))

@@ -47,6 +47,7 @@ FindingCode = Literal[
     "decommissioned",
     "consumed",
     "undone",
+    "waiting",
     "in_transit",
     "not_custodian",
     "held_inside",
@@ -386,6 +387,26 @@ class SupplyAlert(Record, frozen=True):
     subject: str
     since_ms: Milliseconds
     details: tuple[str, ...]
+
+
+class WaitingEvent(Record, frozen=True):
+    """An EPCIS event that waits in the gateway for an earlier event, at most until `until_ms`.
+
+    `code` and `detail` say why the ledger cannot accept it yet, and `goods` names the item or lot
+    concerned, if any. If it is `recorded`, recalls already find it. `events` counts the events that
+    wait together in the capture `job`, including this one.
+    """
+
+    id: str
+    step: str
+    event_time_ms: int
+    code: str
+    detail: str
+    goods: str
+    recorded: bool
+    events: Unsigned
+    job: str
+    until_ms: Milliseconds
 
 
 class SupplyAlerts(AboutGoods, frozen=True):

@@ -19,6 +19,7 @@ from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
 from gateway.http.recalls import RECALL_ROUTES
 from gateway.http.records import RECORD_ROUTES
+from gateway.http.waiting import WAITING_ROUTES
 from node.api.server.calls import Call
 from node.api.server.routing import Route
 
@@ -44,6 +45,7 @@ GATEWAY_ROUTES: Final = (
     *MESSAGE_ROUTES,
     *RECORD_ROUTES,
     *RECALL_ROUTES,
+    *WAITING_ROUTES,
     *KEY_ROUTES,
     *OIDC_ROUTES,
     *APP_ROUTES,

@@ -325,7 +325,9 @@ def test_alerts_and_blocks_show_a_rejected_attempt(
     devices: Devices, consortium: Consortium
 ) -> None:
     file = ROOT / "configs" / "samples" / "supply" / "dispensing.json"
-    consortium.run("supply", "capture", file, "--patient", "x", "--as", "hospital-b", exit_code=1)
+    consortium.run(
+        "supply", "capture", file, "--final", "--patient", "x", "--as", "hospital-b", exit_code=1
+    )
     page = devices.open("hospital-a-administrator", "network/alerts")
     for text in (
         "You have expired goods",
@@ -623,6 +625,9 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     expect(figure(page, "Usable")).to_have_text(f"{115 + 19 + 10} doses")
     expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses")
     expect(figure(page, "On the way")).to_have_text("20 doses")
+    go(page, "Goods in")
+    shows(page, "Waiting for an earlier step", "Pack 1107")
+    check(page)
 
 
 def test_receives_the_cases_of_a_late_delivery_with_their_last_packs(

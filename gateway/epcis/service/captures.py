@@ -9,7 +9,7 @@ stay in their job and are tried again until the grace period ends (ADR 0075).
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from functools import cache, partial
 from hashlib import sha256
 from itertools import count
 from typing import Final, TypeVar
@@ -24,7 +24,6 @@ from client.epcis.capture import (
     is_captured,
     postpone,
     read_document,
-    tentative,
 )
 from client.epcis.document import EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
@@ -89,7 +88,7 @@ class Captures:
         self.waiting = WaitingEvents()
         self._has_waiting = asyncio.Event()
         self._claims = Claims()
-        self._numbers = count()
+        self._numbers = count(1)
 
     async def resume(self, unfinished: Sequence[Job]) -> None:
         """Queues the capture jobs that were unfinished at the last shutdown."""
@@ -181,7 +180,7 @@ class Captures:
     def _new_job(
         self, caller: bytes, term: int, behaviour: Behaviour, events: tuple[PlannedEvent, ...]
     ) -> Job:
-        digest = sha256(caller + f"{term} {behaviour} {events[0].binding}".encode())
+        digest = sha256(caller + f"{term} {behaviour} {events[0].may_wait}".encode())
         for each in events:
             digest.update(b"".join((each.document, *each.tags[-1:])))
         name, now_ms = self._chain.random(JOB_ID_BYTES), self._chain.clock.wall_ms()
@@ -222,7 +221,8 @@ class Captures:
             self._quota.give_back((job.caller,), _size(job))
 
     async def _batch(self, progress: Progress, events: Sequence[PlannedEvent]) -> Batch:
-        return await self._chain.in_thread(partial(Batch, progress, events, next(self._numbers)))
+        number, serial_key = next(self._numbers), cache(self._ledger.serial_key)
+        return await self._chain.in_thread(partial(Batch, progress, events, number, serial_key))
 
     async def _save(self, progress: Progress) -> None:
         async with progress.saving:
@@ -303,7 +303,9 @@ class Captures:
         in the results of its job."""
         await self._withdraw(batch)
         progress = batch.progress
-        events = batch.events if self._is_overdue(batch) else tentative(batch.events)
+        events = batch.events
+        if self._is_overdue(batch):
+            events = [replace(each, may_wait=False) for each in events]
         item = self.waiting.blocked_item(batch) if events[0].may_wait else None
         if item is None or await is_captured(self._ledger, events):
             outcome = await self._attempt(events)

@@ -48,6 +48,7 @@ class LocalLedger:
         self._keyring = keyring
         self._writer = writer
         self._products = products
+        self.serial_key = products.key
         self._events = events
         self._indexer = indexer
         self.now_ms = chain.clock.wall_ms

@@ -124,6 +124,13 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
+    async def waiting_dispensings(self, member: str) -> set[str]:
+        """Returns the items whose dispensing by `member` waits here. Raises `Busy` like `load`."""
+        if member != self._chain.member:
+            return set()
+        await self.load()
+        return self.captures.waiting.given()
+
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()

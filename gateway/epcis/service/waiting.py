@@ -5,16 +5,18 @@ Everything here is in memory, and is rebuilt from the unfinished capture jobs at
 
 import asyncio
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final
 
 from msgspec.structs import replace
 
-from client.epcis.facts import step_of
+from client.epcis.facts import hidden_name, step_of
 from client.epcis.identity import event_identity
+from client.epcis.keys import Kind
 from client.epcis.planning import PlannedEvent
+from client.models.supply import WaitingEvent
 from gateway.epcis.service.jobs import Job, Wait
 from ledger.schema.goods import CONTAINER, EVENT_COUNT
 from ledger.state import DecodedState, Overlay
@@ -59,15 +61,23 @@ class Progress:
 
 class Batch:
     """Events that wait together: a `rollback` document, or one event. `number` is its place in the
-    order of arrival. Creating one parses the events, so do it in a thread."""
+    order of arrival. `serial_key` returns the key that hides a GTIN's serial numbers, if any.
+    Creating a batch parses its events, so do it in a thread."""
 
-    def __init__(self, progress: Progress, events: Sequence[PlannedEvent], number: int) -> None:
+    def __init__(
+        self,
+        progress: Progress,
+        events: Sequence[PlannedEvent],
+        number: int,
+        serial_key: Callable[[str], bytes | None],
+    ) -> None:
         self.progress = progress
         self.events = events
         self.number = number
         self.items: dict[str, int] = {}
         """The time of the first event about each item. Amounts add up in any order."""
         self.given: set[str] = set()
+        """The ledger's names for the items that go to patients."""
         self.declarations: list[PlannedEvent] = []
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
@@ -80,9 +90,11 @@ class Batch:
                 continue
             named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
             for each in filter(None, named):
-                self.items.setdefault(each.text, event.event_time_ms)
-                if planned.tags or step in DISPENSING_STEPS:
-                    self.given.add(each.text)
+                key = serial_key(each.gtin) if each.kind is Kind.SGTIN else None
+                name = each.text if key is None else hidden_name(each, key, "items")
+                self.items.setdefault(name, event.event_time_ms)
+                if step in DISPENSING_STEPS or (planned.tags and step == "installing"):
+                    self.given.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) for each in events) + _ITEM_BYTES * len(self.items)
@@ -98,6 +110,21 @@ class Batch:
     def is_waiting(self) -> bool:
         return self in self.progress.waiting
 
+    def summary(self, grace_ms: int) -> WaitingEvent:
+        """Describes the event that makes this batch wait."""
+        job, wait = self.progress.job, self.progress.waiting[self]
+        return WaitingEvent(
+            next(each.id for each in self.events if each.index == wait.index),
+            *self.steps[wait.index],
+            wait.code,
+            wait.detail,
+            wait.goods,
+            wait.recorded,
+            len(self.steps),
+            job.id.hex(),
+            job.created_ms + grace_ms,
+        )
+
     def back_off(self, now_s: float) -> None:
         """Counts a retry, and sets the earliest time for the next one."""
         self.retries += 1
@@ -111,14 +138,14 @@ class WaitingEvents:
 
     def __init__(self) -> None:
         self.budget = FairBudget(WAITING_BYTES_MAX)
+        self._batches: set[Batch] = set()
         self._by_id: dict[str, dict[Batch, None]] = {}
         self._queues: dict[str, list[tuple[int, int, Batch]]] = {}
         """The batches that name each item, sorted by event time and arrival."""
 
     def in_order(self) -> list[Batch]:
         """Returns all batches by event time."""
-        batches = {each for found in self._by_id.values() for each in found}
-        return sorted(batches, key=lambda each: each.order)
+        return sorted(self._batches, key=lambda each: each.order)
 
     def has_room(self, batch: Batch) -> bool:
         return batch.is_waiting or self.budget.available((batch.progress.job.caller,)) >= batch.size
@@ -126,6 +153,7 @@ class WaitingEvents:
     def put(self, batch: Batch, wait: Wait) -> None:
         """Adds `batch`, or changes what it waits for."""
         if not batch.is_waiting:
+            self._batches.add(batch)
             self.budget.take((batch.progress.job.caller,), batch.size)
             for each in batch.events:
                 self._by_id.setdefault(each.id, {})[batch] = None
@@ -139,6 +167,7 @@ class WaitingEvents:
         batch.progress.has_changed = True
         if batch.progress.waiting.pop(batch, None) is None:
             return
+        self._batches.remove(batch)
         self.budget.give_back((batch.progress.job.caller,), batch.size)
         for event_id in {each.id for each in batch.events}:
             del self._by_id[event_id][batch]
@@ -164,9 +193,9 @@ class WaitingEvents:
                     return item
         return None
 
-    def is_given(self, items: Iterable[str]) -> bool:
-        """Returns whether a waiting event dispenses or administers one of `items`."""
-        return any(it in batch.given for it in items for *_, batch in self._queues.get(it, ()))
+    def given(self) -> set[str]:
+        """Returns the items that waiting events dispense or administer."""
+        return {item for batch in self._batches for item in batch.given}
 
 
 def fingerprint(state: DecodedState, member: str, goods: str) -> int:

@@ -46,6 +46,7 @@ VERSION_HEADERS: Final = {
 EPC_FORMAT_DEFAULT: Final[EpcFormat] = "Always_GS1_Digital_Link"
 """The EPC format used without a `GS1-EPC-Format` header, per the standard's OpenAPI document."""
 PATIENT_HEADER: Final = "Medlock-Patient"
+FINAL_HEADER: Final = "Medlock-Final"
 NO_PATIENT_HEADER: Final = "Medlock-No-Patient"
 DUE_HEADER: Final = "Medlock-Due"
 INTAKE_HEADER: Final = "Medlock-Intake"
@@ -146,6 +147,7 @@ class RequestContext:
             no_patient=no_patient,
             intake=self._flag(INTAKE_HEADER),
             due_ms=self._due_ms(),
+            final=self._flag(FINAL_HEADER),
         )
 
     def _due_ms(self) -> int | None:

@@ -169,6 +169,7 @@ _ROUTES: Final = (
         "Capture a document as a job (atomic with rollback; Medlock-Visibility sets who can "
         "read it: consortium or parties; a dispensing needs Medlock-Patient or "
         "Medlock-No-Patient: true; Medlock-Intake: true takes in an outside supplier's file; "
+        "Medlock-Final: true rejects an event that would otherwise wait for an earlier one; "
         "Medlock-Due is the time by which shipments should arrive)",
         captures.capture,
         _CAPTURE,

@@ -126,6 +126,14 @@ def event(state: StateReader, number: int) -> EventEntry | None:
     return EVENT.get(decoded(state), number)
 
 
+def is_replaced(state: StateReader, entry: EventEntry) -> bool:
+    """Returns whether `entry` is the recording of an event that the ledger has since accepted."""
+    owner = organization_owner(entry.organization)
+    twin = None if entry.binding else EVENT_NUMBER.get(decoded(state), entry.event, owner, True)
+    accepted = None if twin is None else event(state, twin.number)
+    return accepted is not None and accepted.facts == entry.facts
+
+
 def exports(
     state: StateReader, member: str, name: str, after: int = 0
 ) -> Iterator[tuple[int, Amount | None]]:
@@ -142,7 +150,7 @@ def exports(
         ]
         for key, raw in merge(*scans, key=lambda each: each[0][-_NUMBER_BYTES:]):
             number = int.from_bytes(key[-_NUMBER_BYTES:], "big")
-            if (it := event(state, number)) and it.error is None:
+            if (it := event(state, number)) and it.error is None and not is_replaced(state, it):
                 yield number, EXPORT.decode(raw).amount
         return
     view, found = decoded(state), []

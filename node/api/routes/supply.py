@@ -147,13 +147,16 @@ async def get_verdict(call: Call) -> Verdict:
         code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
     )
     is_current = call.backend.can_commit()
+    member, waiting = call.authenticated.member, call.api.waiting_dispensings
+    # Read before the state, so that a dispensing which stops waiting is in one of the two.
+    given_out = await waiting(member) if waiting else set()
 
     def serial_key(gtin: str) -> bytes | None:
         # Only the gateway's own staff have this scope, and they can query serial numbers anyway.
         return call.api.serial_key(gtin) if call.may(Scope.EPCIS_QUERY) else None
 
     def read(state: StateSnapshot) -> Verdict:
-        examiner = Examiner(state, call.authenticated.member, call.next_block_ms(state), serial_key)
+        examiner = Examiner(state, member, call.next_block_ms(state), serial_key, given_out)
         found = examiner.examine(label)
         step = examiner.next_step(label, found)
         unmeasured = (

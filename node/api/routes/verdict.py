@@ -114,12 +114,14 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 @dataclass(frozen=True, slots=True)
 class Examiner:
     """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
-    which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable."""
+    which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable.
+    `waiting` has the items whose dispensing waits in the organization's gateway."""
 
     state: StateReader
     organization: str
     now_ms: int
     serial_key: Callable[[str], bytes | None]
+    waiting: Container[str] = ()
 
     def examine(self, label: Scanned) -> Examined:
         """Compares the label of a pack, or of goods without serial numbers, with the ledger."""
@@ -135,6 +137,9 @@ class Examiner:
         reasons = tuple(dict.fromkeys((*found.reasons, *self._reasons_inside(found))))
         problems = self._problems(found, reasons)
         findings = (*self._label_findings(label, found), *self._ledger_findings(name, problems))
+        if any(each in self.waiting for each in (name, *found.custody.containers)):
+            message = "your site has already dispensed the pack, and that event is still waiting"
+            findings = (Finding("waiting", message, self.organization), *findings)
         amendment = None if found.lot is None else found.lot.amendment
         vouch = found.custody.entry.vouch
         vouchers = () if vouch is None else (vouch.member,)

@@ -55,8 +55,8 @@ _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
     "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, "
     "GS1-Capture-Error-Behaviour, Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, "
-    "If-None-Match, Medlock-Correction, Medlock-Intake, Medlock-Patient, Prefer, Purpose-Of-Use, "
-    "X-Security-Context",
+    "If-None-Match, Medlock-Correction, Medlock-Final, Medlock-Intake, Medlock-Patient, Prefer, "
+    "Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
 _EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"

@@ -151,6 +151,8 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
+    waiting_dispensings: Callable[[str], Awaitable[set[str]]] | None = None
+    """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""
     network: PeerNetwork | None = None

@@ -38,7 +38,7 @@ Submissions = Sequence[tuple[bytes, Sequence[bytes]]]
 def by_command(cli: SupplyCommands, event: Event, options: Options) -> Any:
     """Like every entrance, returns the error, or None."""
     flags = [f"--{name}={value}" for name, value in options.items()]
-    ran = cli.run("supply", "capture", cli.document(event), *flags, "--as", US, "--json")
+    ran = cli.run("supply", "capture", cli.document(event), *flags, "--final", "--as", US, "--json")
     return ran.error if ran.code else None
 
 
@@ -47,6 +47,7 @@ def by_route(behavior: str | None, cli: SupplyCommands, event: Event, options: O
         "Authorization": f"Bearer {cli.output('wallet', 'token', '--as', US).strip()}",
         "Content-Type": "application/json",
         "GS1-Capture-Error-Behaviour": behavior or "rollback",
+        "Medlock-Final": options.get("Final", "true"),
     }
     url = f"{os.environ['MEDLOCK_API']}/epcis/{'capture' if behavior else 'events'}"
 
@@ -265,3 +266,13 @@ def test_count_that_times_out_and_is_repeated_is_written_off_once(
     with timed_out(cli, arrival, *command):
         cli.ok("supply", *command)
     assert cli.ok("supply", *command)["difference"] == 0
+
+
+def test_command_lists_what_waits_in_the_gateway(cli: SupplyCommands) -> None:
+    (pack,) = cli.commission()
+    assert by_route(None, cli, events.receiving(US, [pack], AT_MS + 2), {"Final": "false"}) is None
+    (row,) = cli.ok("supply", "waiting", "--as", US)["waiting"]
+    assert (row["step"], row["goods"]) == ("receiving", pack)
+    assert "not in transit" in cli.output("supply", "waiting", "--as", US)
+    cli.capture("manufacturer", events.shipping("manufacturer", [pack], US, AT_MS + 1))
+    until(lambda: "no event" in cli.output("supply", "waiting", "--as", US), "the receipt")

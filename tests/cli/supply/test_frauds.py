@@ -70,7 +70,9 @@ def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -
     ]
     for member, event, code, _ in frauds:
         patient = ("--patient", "bed 2") if event["bizStep"] == "dispensing" else ()
-        attempt = cli.run("supply", "capture", cli.document(event), *patient, "--as", member)
+        attempt = cli.run(
+            "supply", "capture", cli.document(event), *patient, "--final", "--as", member
+        )
         assert attempt.code == 1
         assert code in attempt.err
     for reader in (A, MAKER, "regulator"):

@@ -31,6 +31,7 @@ NOT_RUN = {
     "supply product share",
     "supply count",
     "supply shipment file",
+    "supply waiting",
     "supply recall open",
 }
 """Commands that need other goods or a gateway, or that read back what they committed."""

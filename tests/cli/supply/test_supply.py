@@ -587,7 +587,7 @@ def test_unserialized_goods_are_reported_and_lifted_by_lot(cli: SupplyCommands) 
 def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> None:
     (pack,) = cli.delivered()
     stolen = cli.document(events.shipping("hospital-b", [pack], "wholesaler", AT_MS))
-    cli.fails("supply", "capture", stolen, "--as", "hospital-b")
+    cli.fails("supply", "capture", stolen, "--final", "--as", "hospital-b")
     result = cli.ok("supply", "alerts", "--as", "wholesaler")
     (attempt,) = (each for each in result["attempts"] if pack in each["things"])
     assert (attempt["organization"], attempt["code"], attempt["kind"]) == (

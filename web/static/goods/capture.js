@@ -29,9 +29,11 @@ export const objectEvent = (atMs, goods, fields) => ({
 
 /**
  * Captures each of `events` that the ledger accepts, and returns the problems with the others.
+ * With `mayWait`, the gateway keeps an event that lacks an earlier one, and tries it again.
  * @param {Session} session @param {object[]} events
  */
-export function captureEvents(session, events) {
+export async function captureEvents(session, events, mayWait = false) {
+  if (!events.length) return [];
   const document = {
     "@context": [CONTEXT],
     type: "EPCISDocument",
@@ -42,19 +44,23 @@ export function captureEvents(session, events) {
   return capture(session, JSON.stringify(document), {
     "Content-Type": "application/json",
     "GS1-Capture-Error-Behaviour": "proceed",
+    "Medlock-Final": String(!mayWait),
   });
 }
 
 /**
- * Runs a capture job to its end, and returns its errors. Throws if the job is not accepted.
+ * Runs a capture job until it ends or waits, and returns a problem for each event that was not
+ * captured. Throws if the job is not accepted.
  * @param {Session} session @param {BodyInit} body @param {Record<string, string>} headers
  * @returns {Promise<Problem[]>}
  */
 export async function capture(session, body, headers) {
   let job = await session.get("/epcis/capture", { method: "POST", body, headers });
-  while (job.running) {
+  while (job.running && !job.waiting) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     job = await session.get(`/epcis/capture/${job.captureID}`);
   }
-  return job.errors.map((/** @type {any} */ each) => new Problem(each.code, { document: each }));
+  return [...job.errors, ...(job.waiting ?? [])].map(
+    (each) => new Problem(each.code, { document: each }),
+  );
 }

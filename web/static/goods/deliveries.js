@@ -8,11 +8,13 @@ import { date, hasText, listed, t } from "../lib/i18n.js";
 import { capture, captureEvents } from "./capture.js";
 import { compare, eventsOf, tickOf } from "./receipt.js";
 import { sentencesOf } from "./scan.js";
+import { Waiting, waitingEvents } from "./waiting.js";
 import { amountOf, goodsName, quantityText, stockText, unitName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Tick} from "./receipt.js" */
 
+const WAITING_EVERY_MS = 15_000;
 /** The findings that are normal for goods that have not been received. */
 const EXPECTED = ["in_transit", "not_dispenser", "not_custodian", "no_serial"];
 
@@ -26,6 +28,7 @@ const leftText = ({ pieces, quantity, unit }) =>
 export default function Deliveries({ session }) {
   const { organization } = session.wallet;
   const load = useLoad(() => session.list(`/v1/shipments?limit=200&to=${organization}`));
+  const waiting = useLoad(() => waitingEvents(session), [], WAITING_EVERY_MS);
   const [ticks, setTicks] = useState(/** @type {Tick[]} */ ([]));
   const [isDamaged, setDamaged] = useState(false);
   const [failed, setFailed] = useState(/** @type {{code: string, error: unknown}[]} */ ([]));
@@ -63,9 +66,11 @@ export default function Deliveries({ session }) {
     if (pending) throw new Problem("delivery.checking");
     const events = eventsOf(Math.max(...ticks.map((each) => each.atMs)), compared);
     const announced = events.length - unannounced.length;
-    const problems = await captureEvents(session, events);
-    const rejection = problems.find((each) => !(each.document.eventIndex >= announced));
-    await load.reload();
+    // A receipt that a colleague has already recorded must not wait for the next delivery.
+    const [changed] = await captureEvents(session, events.slice(0, announced));
+    const problems = changed ? [] : await captureEvents(session, events.slice(announced), true);
+    const rejection = changed ?? problems.find((each) => each.document.eventIndex === undefined);
+    await Promise.all([load.reload(), waiting.reload()]);
     if (rejection)
       throw rejection.code === "supply.not_in_transit"
         ? new Problem("delivery.changed", rejection)
@@ -74,7 +79,7 @@ export default function Deliveries({ session }) {
       .flatMap((each) => (each.isTouched ? each.left : []))
       .filter((line) => line.pieces || line.quantity)
       .map((line) => `${goodsName(line.lot)}: ${leftText(line)}`);
-    const refused = problems.map((each) => unannounced[each.document.eventIndex - announced].name);
+    const refused = problems.map((each) => unannounced[each.document.eventIndex].name);
     setTicks((all) => all.filter((each) => !ticks.includes(each)));
     setFailed([]);
     setDamaged(false);
@@ -156,6 +161,7 @@ export default function Deliveries({ session }) {
       </section>
       <div class="deliveries">
         ${deliveries.map(card)}
+        <${Waiting} load=${waiting} />
         <${Upload} session=${session} reload=${reexamine} />
       </div>
     </div>

@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.waiting import BATCH_BYTES_MIN
+from ledger.schema.identity import PrincipalBlock
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import Reply, document, problem
+from tests.gateway.epcis.epcis_client import Reply, document, encoded, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
 from tests.gateway.http.harness import hospital
 from tests.support.waiting import async_until
@@ -133,3 +135,102 @@ async def test_error_declaration_withdraws_a_waiting_event(market: Market) -> No
     await market.pass_grace_period()
     assert (market.item(ONE).status, await published(market)) == ("active", [])
     assert await market.patients(await market.recall(LOT), ["Ann"]) == []
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+async def test_member_sees_what_waits_and_its_scanner_rejects_it(
+    market: Market, is_hidden: bool
+) -> None:
+    if is_hidden:
+        await market.share(await market.hide(), B)
+    else:
+        await market.register(PRODUCT)
+    await market.a.captured(events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS))
+    await ship(market, ONE)
+    name = (await read(market, "supply/verdict", code=ONE))["id"]
+    await give(market, "Ann", given(ONE, TWO), "clinician")
+    await market.b.capture(events.receiving(B, [THREE], AT_MS + 2))
+    for code, finding in ((ONE, "waiting"), (name, "waiting"), (THREE, "not_custodian")):
+        verdict = await read(market, "supply/verdict", code=code)
+        assert [each["code"] for each in verdict["findings"]] == [finding]
+    first = await read(market, "supply/waiting", limit="1")
+    last = await read(market, "supply/waiting", after=str(first["next"]))
+    assert [(it["step"], it["code"], it["recorded"]) for it in first["items"] + last["items"]] == [
+        ("dispensing", "supply.not_custodian", True),
+        ("receiving", "supply.not_in_transit", False),
+    ]
+    assert last["next"] is None
+
+
+async def test_flood_is_bounded_per_caller_and_loses_no_patient(market: Market) -> None:
+    await make(market)
+    budget = market.b.hospital.gateway.supply.captures.waiting.budget
+    budget.total = 4 * BATCH_BYTES_MIN
+    replies = [await give(market, each, given(each)) for each in PACKS]
+    assert [each.status for each in replies] == [202, 202, 503]
+    full = problem(replies[2])
+    assert (full["code"], full["recorded"]) == ("epcis.waiting_full", True)
+    assert (await give(market, THREE, given(THREE), "clinician")).status == 202
+    await ship(market, *PACKS)
+    await market.retried()
+    assert (await give(market, THREE, given(THREE))).status == 201
+    assert (budget.used, await published(market)) == (0, [])
+
+
+async def test_events_about_other_goods_cause_no_attempts(market: Market) -> None:
+    await make(market)
+    await give(market, "Ann", given(ONE))
+    await market.retried()
+    submissions = market.harness.solo.groups
+    before = len(submissions)
+    await ship(market, TWO)
+    await market.retried()
+    assert len(submissions) == before + 1
+
+
+async def test_blocking_the_caller_ends_its_wait(market: Market) -> None:
+    await make(market)
+    await give(market, "Ann", given(ONE), "clinician")
+    staff = market.b.hospital.staff
+    await market.harness.submit(
+        staff["administrator"], PrincipalBlock(staff["clinician"].principal, blocked=True)
+    )
+    await ship(market, ONE)
+    await market.retried()
+    assert market.item(ONE).status == "active"
+    assert (await read(market, "supply/waiting"))["items"] == []
+
+
+async def test_final_event_does_not_wait(market: Market) -> None:
+    headers = {"Medlock-Patient": "Ann", "Medlock-Final": "true"}
+    reply = await market.b.post("/events", document(given(ONE)), headers=headers)
+    assert await published(market) == [problem(reply)["code"]] == ["supply.unknown_item"]
+
+
+async def test_corrected_event_replaces_one_in_a_waiting_document(market: Market) -> None:
+    await make(market)
+    await ship(market, ONE, THREE)
+    right, wrong, corrected = (events.receiving(B, [each], AT_MS + 2) for each in PACKS)
+    await market.b.capture(right, wrong)
+    await market.b.captured(wrong | DECLARED, corrected)
+    await market.retried()
+    assert [market.item(each).custodian == B for each in PACKS] == [True, False, True]
+
+
+async def test_early_sale_and_return_count_once(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(events.making("manufacturer", LOT, "9", "", "2031-06-30", AT_MS))
+    outsider = "https://id.gs1.org/417/0399999999991"
+    sale = events.shipping_of_amount(B, LOT, "5", "", B, AT_MS + 2)
+    sale["destinationList"][0]["destination"] = outsider
+    returned = events.receiving(B, [], AT_MS + 3) | {
+        "disposition": "returned",
+        "quantityList": [{"epcClass": names.link(LOT), "quantity": 2}],
+        "sourceList": [{"type": "possessing_party", "source": outsider}],
+    }
+    for each in (returned, sale):
+        assert (await market.b.post("/events", document(each))).status == 202
+    await market.a.captured(events.shipping_of_amount("manufacturer", LOT, "5", "", B, AT_MS + 1))
+    await market.retried()
+    exports = await read(market, f"items/{encoded(LOT)}/exports")
+    assert [each["amount"]["mantissa"] for each in exports["items"]] == [5, 2]
