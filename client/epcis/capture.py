@@ -62,6 +62,7 @@ Readers = tuple[str, ...]
 
 EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
+_HEAVY: Final = "supply.heavy_event"
 _STALE_KEY: Final = ("category.epoch_", "category.already_open")
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
 _RESERVE: Final = 8
@@ -186,6 +187,7 @@ class _Pending:
     weight: int = 0
     size: int = 0
     must_be_first: bool = False
+    heavy: bool = False
 
     @property
     def readers(self) -> Readers | None:
@@ -198,7 +200,8 @@ class _Pending:
             if secret is None:
                 raise CaptureFailed(not_shared(gtin), self.planned)
             hidden[gtin] = secret
-        return self.planned.action(self.event, named, content, self.parties, hidden)
+        action = self.planned.action(self.event, named, content, self.parties, hidden)
+        return structs.replace(action, heavy=self.heavy)
 
 
 async def read_document(
@@ -288,7 +291,9 @@ async def _commit_all(ledger: Ledger, events: Sequence[PlannedEvent], outcome: O
         try:
             outcome.captured += await _commit(ledger, step)
         except CaptureFailed as failure:
-            if failure.code != CONTESTED or events[0].record is None:
+            if failure.code == _HEAVY and len(step) > 1:
+                steps.extendleft([each] for each in reversed(step))
+            elif failure.code != CONTESTED or events[0].record is None:
                 # The rejected event is not sent again, since members would see a second attempt.
                 before = step[: step.index(failure.event)] if failure.event else []
                 stopped, steps = failure, deque([before] if before and not is_atomic else [])
@@ -361,6 +366,8 @@ async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captur
         try:
             await _write(ledger, missing)
         except CaptureFailed as failure:
+            if failure.code == _HEAVY and await _make_heavy(ledger, missing, failure.event):
+                continue
             # An earlier attempt may have been committed in the meantime, or a key replaced.
             before, missing = missing, await _missing(ledger, missing)
             if len(missing) == len(before):
@@ -370,6 +377,19 @@ async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captur
         else:
             break
     return [each.captured for each in pending if each.captured is not None]
+
+
+async def _make_heavy(
+    ledger: Ledger, pending: Sequence[_Pending], event: PlannedEvent | None
+) -> bool:
+    """Marks `event` as heavy. Returns whether it is worth sending all of `pending` again."""
+    found = next((each for each in pending if each.planned is event and not each.heavy), None)
+    if found is None:
+        return False
+    found.heavy = True
+    found.weight = weight_of(await ledger.in_thread(found.action))
+    maximum = (await ledger.parameters()).transaction_weight_max
+    return len(pending) == 1 or sum(it.weight for it in pending) <= maximum - maximum // _RESERVE
 
 
 async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pending]:

@@ -14,7 +14,8 @@ from ledger.schema.supply_fields import (
     EARLIER_DATES_MAX,
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
-    MIXED_LOTS_MAX,
+    GROUPS_MAX,
+    LOTS_MAX,
     OUTSIDE_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
@@ -47,8 +48,10 @@ from ledger.schema.supply_fields import (
     Unit,
 )
 from ledger.schema.table import (
+    LARGE_ENTRY_BYTES_MAX,
     SINGLETON,
     KeyFormat,
+    MeteredTable,
     Table,
     binary,
     terminated,
@@ -178,6 +181,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
     `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
+    A `heavy` event weighs more, and may therefore move more lots and search more containers.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -208,6 +212,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     labels: Annotated[tuple[ProductLabel, ...], Meta(max_length=QUANTITIES_MAX)] = ()
     due_ms: Milliseconds | None = None
     may_wait: bool = False
+    heavy: bool = False
 
     @property
     def declares_error(self) -> bool:
@@ -428,7 +433,7 @@ class ClaimEntry(Record, frozen=True):
     subject: Item
     rivals: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=RIVALS_MAX)]
     claimed_ms: Milliseconds
-    goods: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
+    goods: Annotated[tuple[Content, ...], Meta(max_length=GROUPS_MAX + QUANTITIES_MAX)]
     upheld: bool = False
 
 
@@ -469,14 +474,14 @@ class ContainerEntry(Record, frozen=True):
     children: Unsigned
     levels: Unsigned
     held: Unsigned
-    contents: Annotated[tuple[Content, ...], Meta(max_length=MIXED_LOTS_MAX)]
-    loose: Annotated[tuple[Content, ...], Meta(max_length=MIXED_LOTS_MAX)]
+    contents: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)]
+    loose: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)]
     worst_ms: int
     devices: Annotated[tuple[PrincipalId, ...], Meta(max_length=DEVICES_MAX)]
     reported_ms: Milliseconds | None
     outside: Annotated[tuple[Span, ...], Meta(max_length=OUTSIDE_MAX)]
     cleared_ms: Unsigned
-    blocked: Annotated[tuple[Content, ...], Meta(max_length=MIXED_LOTS_MAX)] = ()
+    blocked: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
     opened: EventNumber = 0
 
     def emptied(self) -> "ContainerEntry":
@@ -556,8 +561,8 @@ class ShipmentEntry(Record, frozen=True):
     receiver: MemberId
     shipped_ms: Milliseconds
     due_ms: Milliseconds
-    shipped: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
-    open: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
+    shipped: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)]
+    open: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)]
     items: Unsigned
     received: Annotated[tuple[EventNumber, ...], Meta(max_length=RECEIPTS_MAX)]
     void: bool
@@ -641,6 +646,19 @@ class ShareEntry(Record, frozen=True):
     shared_ms: Milliseconds
 
 
+class IndexedEntry(Record, frozen=True):
+    """A container's rows in the `packed-in/` table: one for each of `lots`, all at one `place`."""
+
+    place: Annotated[str, Meta(max_length=200)]
+    generation: Unsigned
+    lots: Annotated[tuple[LotName, ...], Meta(max_length=LOTS_MAX)]
+
+
+def _cost(contents: tuple[Content, ...]) -> int:
+    """Returns the work of reading or writing an entry. An event's weight covers small entries."""
+    return len(contents) if len(contents) > EVENT_LOTS_MAX else 0
+
+
 _BINDING: Final[KeyFormat[bool]] = KeyFormat(
     ("binding", "b (binding) or s (non-binding)", lambda binding: b"b" if binding else b"s")
 )
@@ -655,7 +673,9 @@ LOT: Final = Table("lot/", LotEntry, text("class"))
 """Lots, and products without lots."""
 ITEM: Final = Table("item/", ItemEntry, text("item"))
 """Packs, containers and assets."""
-CONTAINER: Final = Table("container/", ContainerEntry, text("item"))
+CONTAINER: Final = MeteredTable(
+    "container/", ContainerEntry, text("item"), lambda it: _cost(it.contents)
+)
 """The contents of each container."""
 EMPTIED: Final = Table("emptied/", EmptiedEntry, terminated("item") + uint32("generation"))
 """The state of a container each time it was emptied."""
@@ -694,7 +714,9 @@ CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"
 """Open claims. A claim's ID is the hash of its event's content."""
 CLAIMED: Final = Table("claimed/", ClaimedEntry, terminated("member") + text("item or class"))
 """The claim in which a member named an item or lot."""
-SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
+SHIPMENT: Final = MeteredTable(
+    "shipment/", ShipmentEntry, uint64("shipment"), lambda it: _cost(it.shipped)
+)
 """Shipments, by the number of their shipping event."""
 SHIPMENT_FROM: Final = Table(
     "shipment-from/", NumberEntry, terminated("sender") + uint64("shipment")
@@ -710,9 +732,13 @@ and by sender and receiver, so that canceling a shipment reads only that sender'
 UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + text("class"))
 """The quantities of each lot that the ledger moved into a member's stock because the member used
 them while they were still in transit. The member may yet send a late receiving event for them."""
-PACKED_IN: Final = Table("packed-in/", NumberEntry, terminated("class") + text("container"))
-"""For each lot, the containers that directly contain some of it without serial numbers. Each entry
-is the number of the event that first packed the lot into that container."""
+PACKED_IN: Final = Table(
+    "packed-in/", NumberEntry, terminated("class") + terminated("place") + text("filling")
+)
+"""The containers that hold some of a lot without serial numbers, at any depth, by the member or
+container that has them."""
+INDEXED: Final = Table("indexed/", IndexedEntry, text("container"), LARGE_ENTRY_BYTES_MAX)
+"""Where `packed-in/` lists each container."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))

@@ -34,17 +34,17 @@ RIVALS_MAX: Final = 256
 """The most members that a claim lists as having taken in its goods first."""
 UNITS_MAX: Final = 64
 """The maximum number of different units of measure in a total across lots."""
-MIXED_LOTS_MAX: Final = 64
-"""The maximum number of lots in one container."""
+LOTS_MAX: Final = 2_048
+"""The maximum number of lots in one container, shipment or heavy event."""
 EVENT_LOTS_MAX: Final = 256
-"""The maximum number of lots that one event moves."""
+"""The maximum number of lots that an event moves, unless it is marked as heavy."""
 EVENT_CONTAINERS_MAX: Final = 256
 """An event is rejected if changing its goods' quality holds updates more containers than this."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_NUMBER_CHARACTERS_MAX: Final = 60
 """The maximum length of the lot number in a lot's name: GS1's 20 characters, each percent-encoded.
-With longer names, a shipment of `EVENT_LOTS_MAX` lots might not fit in one state entry."""
+With longer names, a shipment of `LOTS_MAX` lots might not fit in one state entry."""
 LOT_AMOUNT_MAX: Final = 10**9
 """The maximum total amount of a lot. It fits an `Amount` even with six decimal places."""
 MANTISSA_MAX: Final = 10**15

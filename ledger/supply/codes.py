@@ -173,6 +173,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The event or one of its readings is dated too far in the future.",
             "Correct the timestamp, or the clock that produced it.",
         ),
+        "supply.heavy_event": Explanation(
+            "The event involves more lots or containers than its weight allows.",
+            "Send the action again with heavy set. The gateway and the commands do this for you.",
+        ),
         "supply.held_inside": Explanation(
             "The container cannot be moved because something in it is on quality hold.",
             "Unpack the held items, or return the container with the EPCIS disposition `returned`.",
@@ -302,15 +306,18 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "An item can be in at most 8 nested containers.", "Use fewer levels of packing."
         ),
         "supply.too_many_containers": Explanation(
-            "The event changes the quality holds of items in more than 256 containers.",
-            "Specify the containers instead, or fewer items per event.",
+            "The event opens more than 256 containers, or changes the quality holds in them.",
+            "Specify the containers instead, or fewer goods per event.",
         ),
         "supply.too_many_devices": Explanation(
             "At most 16 devices can be attached to one item.", "Detach some devices first."
         ),
         "supply.too_many_lots": Explanation(
-            "A container can contain at most 64 lots, and an event can move at most 256.",
-            "Use more containers or more events.",
+            (
+                "The event involves too many lots. A container or an event can have at most 2,048, "
+                "and an event can link at most 256 pairs of input and output lots."
+            ),
+            "Divide the goods among more containers or more events.",
         ),
         "supply.undo_too_late": Explanation(
             "The time limit for reversing this event has passed.",

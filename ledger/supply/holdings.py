@@ -6,7 +6,7 @@ across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized i
 unserialized quantities, and a *loose* amount is one that is not in a container.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, get_args
@@ -30,8 +30,7 @@ _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Sta
 _USED: Final[tuple[Status, ...]] = ("dispensed", "administered", "consumed")
 
 HOLDINGS_READ_MAX: Final = 1_024
-"""A search for one member's goods of a lot or product reads at most this many (lot, location)
-entries, and ignores the rest."""
+"""A search of all lots of a product reads at most this many entries in each table."""
 
 NOWHERE: Final = None
 """The placeholder stock location from which newly commissioned goods are moved."""
@@ -50,6 +49,12 @@ def ended(member: str, status: Status) -> str:
     return f"{member}!{status}"
 
 
+def location_of(member: str, status: Status) -> str:
+    """Returns the name of the location that counts a member's goods
+    with `status`, such as `active` or `dispensed`."""
+    return member if status == "active" else ended(member, status)
+
+
 def parts_of(location: str) -> tuple[str, str | None, Status]:
     """Returns the (member, receiver or None if not in transit, status) of a stock location."""
     member, _, receiver = location.partition(">")
@@ -66,23 +71,35 @@ def loose_at(state: EntryReader, item_class: str, location: str) -> int:
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
-    """Returns the quantities of a lot or product that `member` has, is sending or is to receive."""
+    """Returns the quantities of a lot that `member` has, is sending or is to receive. For a product
+    with very many lots, it returns a sample, which starts with the member's own stock."""
     prefix = HOLDING.prefix_for(item_class)
-    found = state.scan(prefix[:-1] if is_product(item_class) else prefix, HOLDING)
+    if not is_product(item_class):  # The number of members bounds the locations of one lot.
+        return _of_member(state.scan(prefix, HOLDING), member)
+    stocked = islice(state.scan(STOCKED.key(member, item_class), STOCKED), HOLDINGS_READ_MAX)
+    found = islice(state.scan(prefix[:-1], HOLDING), HOLDINGS_READ_MAX)
+    elsewhere = (each for each in found if not each[0].endswith(b"\0" + member.encode()))
+    return [entry for _, entry in stocked] + _of_member(elsewhere, member)
+
+
+def _of_member(found: Iterable[tuple[bytes, HoldingEntry]], member: str) -> list[HoldingEntry]:
     places = ((parts_of(key.rpartition(b"\0")[2].decode()), entry) for key, entry in found)
     return [
         entry
-        for (sender, receiver, status), entry in islice(places, HOLDINGS_READ_MAX)
+        for (sender, receiver, status), entry in places
         if status == "active" and member in {sender, receiver}
     ]
 
 
 def has_goods(state: Overlay, item_class: str, member: str) -> bool:
-    """Returns True if `member` has, is sending or is to receive goods of a lot or product."""
-    # A product can have more holdings than `holdings_of` reads.
-    if is_product(item_class) and any(state.scan(STOCKED.key(member, item_class), STOCKED)):
+    """Returns True if `member` has, is sending or is to receive goods of a lot or product.
+
+    It also returns True if a product has too many lots to tell, so that no safety report is lost.
+    """
+    if holdings_of(state, item_class, member):
         return True
-    return bool(holdings_of(state, item_class, member))
+    found = state.scan(HOLDING.prefix_for(item_class)[:-1], HOLDING)
+    return is_product(item_class) and any(islice(found, HOLDINGS_READ_MAX, None))
 
 
 def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEntry | None) -> None:

@@ -73,7 +73,9 @@ def test_every_key_is_listed_and_no_other() -> None:
     for path in (ROOT / "ledger" / "schema").glob("*.py"):
         for node, following in pairwise([*ast.parse(path.read_text()).body, ast.Pass()]):
             match node:
-                case ast.AnnAssign(target=ast.Name(name), value=ast.Call(ast.Name("Table"))):
+                case ast.AnnAssign(
+                    target=ast.Name(name), value=ast.Call(ast.Name("Table" | "MeteredTable"))
+                ):
                     assert name not in described
                     described[name] = isinstance(following, ast.Expr)
     assert described == dict.fromkeys(TABLES, True)

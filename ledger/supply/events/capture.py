@@ -41,6 +41,7 @@ from ledger.supply.events import (
 )
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
+from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
@@ -67,6 +68,11 @@ _LACKING: Final = (
 
 def capture(request: Request, action: SupplyCapture) -> None:
     """Records an EPCIS event and, unless it is record-only (non-binding), updates its goods."""
+    with metered(request.state, action):
+        _capture(request, action)
+
+
+def _capture(request: Request, action: SupplyCapture) -> None:
     organization = request.member
     _check_content(request, action)
     number = next_event(request.state)

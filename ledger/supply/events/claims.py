@@ -20,12 +20,11 @@ from ledger.supply.events import vouching
 from ledger.supply.events.commissioning import class_of, label, shrink
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
-from ledger.supply.events.finishing import location_of
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.steps import INTAKE_EFFECTS
-from ledger.supply.holdings import NOWHERE, ended, loose_at
+from ledger.supply.holdings import NOWHERE, ended, location_of, loose_at
 from ledger.supply.tallies import Tally
 
 

@@ -16,16 +16,15 @@ from ledger.schema.goods import (
     CONTAINER,
     ITEM,
     LOT,
-    PACKED_IN,
     ContainerEntry,
     History,
     ItemEntry,
-    NumberEntry,
     SupplyCapture,
 )
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
+    LOTS_MAX,
     ClassQuantity,
     Hold,
     ItemGroups,
@@ -44,11 +43,13 @@ from ledger.supply.custody import (
     origin_of,
     resolve_emptied,
 )
+from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import RETURNED, Rule
 from ledger.supply.histories import append_event
 from ledger.supply.holdings import Moves
 from ledger.supply.journal import Journal
 from ledger.supply.naming import names_in
+from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
 from ledger.supply.tallies import Tally
@@ -271,13 +272,10 @@ class EventContext:
         return inside.get(quantity.item_class, 0) >= millionths(quantity.amount)
 
     def save_container(self, item: str, container: ContainerEntry) -> None:
-        """Saves `container` as the contents of `item`. Also updates the index that finds, for each
-        lot, the containers that directly hold some of it without serial numbers."""
-        before, after = Tally(self.container(item).loose).amounts, Tally(container.loose).amounts
-        for lot in before | after:
-            if (lot in before) != (lot in after):
-                entry = NumberEntry(self.number) if lot in after else None
-                PACKED_IN.put(self.state, lot, item, entry=entry)
+        """Saves `container` as the contents of `item`."""
+        before = self.container(item)
+        if container.generation != before.generation:
+            keep_filling(self.state, item, before)
         CONTAINER.put(self.state, item, entry=container)
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
@@ -363,8 +361,8 @@ class EventContext:
 
     def check_lots(self, lots: int) -> None:
         """Rejects an event that moves too many lots, to bound its state writes."""
-        if lots > EVENT_LOTS_MAX:
-            raise Rejected("supply.too_many_lots", "items")
+        if lots > (LOTS_MAX if self.action.heavy else EVENT_LOTS_MAX):
+            reject_excess(self.action)
 
 
 def is_empty(container: ContainerEntry) -> bool:

@@ -22,7 +22,7 @@ from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispens
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.steps import is_export, names_patient
-from ledger.supply.holdings import ended
+from ledger.supply.holdings import ended, location_of
 from ledger.supply.naming import gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.roles import may_hold
@@ -258,9 +258,3 @@ def _sum(*tallies: Tally) -> Tally:
     for each in tallies:
         found.add(each.contents())
     return found
-
-
-def location_of(member: str, status: Status) -> str:
-    """Returns the name of the location under which `ledger.supply.holdings` counts a member's goods
-    with `status`, such as `active` or `dispensed`."""
-    return member if status == "active" else ended(member, status)

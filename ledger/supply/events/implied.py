@@ -9,7 +9,7 @@ member's item, but the event's own rule then rejects the event, which discards a
 """
 
 from collections.abc import Iterable
-from itertools import islice, pairwise
+from itertools import pairwise
 from typing import Final, get_args
 
 from chain.errors import Rejected
@@ -20,7 +20,6 @@ from ledger.schema.goods import (
     HOLDING,
     IMPLIED,
     ITEM,
-    PACKED_IN,
     ImpliedEntry,
 )
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
@@ -28,14 +27,15 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
-from ledger.supply.events.finishing import DISPENSER_ROLES, location_of
+from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import holdings_of, loose_at
+from ledger.supply.holdings import holdings_of, location_of, loose_at
 from ledger.supply.naming import names_in
+from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.quality.verdicts import quarantined_sources
@@ -47,9 +47,6 @@ _IN_STOCK: Final = ("picking", "stocking", "storing")
 _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
 """The kinds of event whose goods without serial numbers must be unpacked and in stock."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
-CONTAINERS_READ_MAX: Final = 1_024
-"""When an event needs more goods without serial numbers than the member has unpacked, the ledger
-looks for them in at most this many containers."""
 
 
 def imply(context: EventContext) -> None:
@@ -311,7 +308,7 @@ class _Amounts:
     def __init__(self, context: EventContext) -> None:
         self._context = context
         self._named = set(context.named()) if context.action.quantities else set()
-        self._reads_left = CONTAINERS_READ_MAX
+        self._is_indexed = False
         self._shipments = 0
 
     def gather(self) -> None:
@@ -329,11 +326,10 @@ class _Amounts:
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue
-            containers = self._containers(name)
             try:
-                self._unpack(quantity, [each for each in containers if each.shipment is None])
+                self._unpack(quantity, context.organization)
                 self._receive(quantity)
-                self._unpack(quantity, [each for each in containers if each.shipment is not None])
+                self._unpack(quantity, incoming(context.organization))
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
 
@@ -341,25 +337,32 @@ class _Amounts:
         there = loose_at(self._context.state, quantity.item_class, self._context.organization)
         return millionths(quantity.amount) - there
 
-    def _containers(self, item_class: str) -> list[Custody]:
-        """Returns the containers at or on their way to the member that hold unserialized goods of a
-        lot. Omits those that the event lists. Containers on quality hold come last."""
-        state, prefix, found = self._context.state, PACKED_IN.prefix_for(item_class), []
-        for key, _ in islice(state.scan(prefix, PACKED_IN), self._reads_left):
-            self._reads_left -= 1
-            it = custody_of(state, key[len(prefix) :].decode())
-            assert it is not None, "an indexed container is missing from the state"
-            party = (
-                it.custodian if it.shipment is None else read_shipment(state, it.shipment).receiver
-            )
-            is_ours = party == self._context.organization and it.status == "active"
-            if is_ours and self._named.isdisjoint((it.item, *it.containers)):
-                found.append(it)
-        return sorted(found, key=lambda each: (bool(each.holds), len(each.containers)))
+    def _containers(self, quantity: ClassQuantity, place: str) -> list[str]:
+        """Returns enough containers at `place` to make up a shortfall, if possible. Omits those
+        that the event lists. Containers on quality hold come last."""
+        state, lack = self._context.state, self._lack(quantity)
+        if lack <= 0:
+            return []
+        if not self._is_indexed:  # The event's own items may have been unpacked or received.
+            update_index(state)
+            self._is_indexed = True
+        free, held = [], []
+        for item, count in containers_at(state, quantity.item_class, place):
+            found = custody(self._context, item)
+            if not self._named.isdisjoint((item, *found.containers)):
+                continue
+            if found.holds:
+                held.append(item)
+                continue
+            free.append(item)
+            lack -= count
+            if lack <= 0:
+                break
+        return free + held
 
-    def _unpack(self, quantity: ClassQuantity, containers: list[Custody]) -> None:
+    def _unpack(self, quantity: ClassQuantity, place: str) -> None:
         context, name = self._context, quantity.item_class
-        for container in [each.item for each in containers]:
+        for container in self._containers(quantity, place):
             inside = Tally(context.container(container).loose).amounts.get(name, 0)
             amount = amount_of(max(min(inside, self._lack(quantity)), 0), quantity.amount.unit)
             if amount is None:

@@ -21,7 +21,7 @@ from ledger.schema.goods import (
     Vouch,
 )
 from ledger.schema.quality import EXCURSION
-from ledger.schema.supply_fields import MIXED_LOTS_MAX, NESTED_LEVELS_MAX
+from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import custody_of, exposure_inside, gtin_of
 from ledger.supply.events.commissioning import label
@@ -174,7 +174,7 @@ class Packer:
         """Saves the container's new contents and totals to the state."""
         context = self._context
         contents = self._tally.contents()
-        if len(contents) > MIXED_LOTS_MAX:
+        if len(contents) > LOTS_MAX:
             raise Rejected("supply.too_many_lots", "parent")
         container = replace(
             self._container,

@@ -4,9 +4,6 @@ Each item is received once, and goods that no receiving event lists stay in tran
 void the part of a shipment that has not been received.
 """
 
-from itertools import islice
-from typing import Final
-
 from msgspec.structs import replace
 
 from chain.errors import Rejected
@@ -22,9 +19,6 @@ from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import in_transit
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally
-
-LOOSE_SHIPMENTS_MAX: Final = 64
-"""When an event receives unserialized goods, at most this many shipments are searched per lot."""
 
 
 def receive(context: EventContext) -> None:
@@ -106,6 +100,7 @@ class Arrivals:
         self._returning = returning
         self._arrivals: dict[int, _Arrival] = {}
         self._confirms = False
+        self._lots_read = 0
 
     def take(self, item: str) -> None:
         """Marks one shipped item as arrived, and gives the event's organization custody of it."""
@@ -183,12 +178,13 @@ class Arrivals:
         state, found = self._context.state, 0
         route = in_transit(self._context.organization, receiver) if self._returning else receiver
         prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
-        for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), LOOSE_SHIPMENTS_MAX):
+        for key, entry in state.scan(prefix, SHIPMENT_LOOSE):
+            self._lots_read += 1
+            self._context.check_lots(self._lots_read)
             number = int.from_bytes(key[len(prefix) :], "big")
             if only_returns and not _is_return(state, number):
                 continue
             arrival = self._arrival(number)
-            self._context.check_lots(len(self._arrivals))  # Each shipment adds at least one lot.
             there = millionths(entry.amount)
             part = min(there, wanted - found)
             taken, left = (

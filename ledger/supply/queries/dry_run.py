@@ -13,6 +13,7 @@ from ledger.state import DecodedState, Overlay, StateReader, decoded
 from ledger.supply.custody import lot_of
 from ledger.supply.events.capture import apply_event
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import Rule, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import is_class
@@ -43,7 +44,8 @@ def _rejections(state: DecodedState, member: str, action: SupplyCapture, rule: R
     sender = PrincipalEntry(member, "service", (), None)
     request = Request(Overlay(state), block, parameters(state), _HASH, _ID, sender, ())
     try:
-        apply_event(EventContext(request, member, action, rule, next_event(state)))
+        with metered(request.state, action):
+            apply_event(EventContext(request, member, action, rule, next_event(state)))
     except Rejected as rejection:
         return [rejection.code]
     return []
@@ -74,5 +76,6 @@ def _dispensing(state: DecodedState, name: str, now_ms: int) -> SupplyCapture:
         devices=(),
         readings=(),
         tag=_ID,
+        heavy=True,
         content=EventContent(_ID, 0, _HASH, _HASH),
     )

@@ -309,9 +309,9 @@ def _place_of(
 
 def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
     """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
-    packaging, and ignores lots beyond `LOTS_READ_MAX` and units beyond `UNITS_MAX`."""
+    packaging, and ignores units beyond `UNITS_MAX`."""
     sums: dict[str, int] = {}
-    for name in islice(lots, LOTS_READ_MAX):
+    for name in lots:
         if is_pack(name) and _lot_of_pack(state, name):
             _add(sums, 1, None)
         lot = LOT.get(decoded(state), name)

@@ -4,7 +4,6 @@ Each query reads a bounded number of entries.
 """
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final, NamedTuple
 
 from ledger.ids import organization_owner
@@ -55,8 +54,6 @@ from ledger.supply.quality.quarantines import BITS
 from ledger.supply.queries.quality import is_open
 
 EVENTS_SHOWN: Final = 16
-QUARANTINES_SHOWN_MAX: Final = 16
-"""The maximum number of quarantines returned for one item, lot or product."""
 
 
 class Reason(NamedTuple):
@@ -194,7 +191,7 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
         yield Reason("excursion", subject, custodian, since_ms)
     if holds & HELD_QUARANTINED:
         found = (QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))
-        placed = list(islice((it for it in found if holds & BITS[it.right]), QUARANTINES_SHOWN_MAX))
+        placed = [it for it in found if holds & BITS[it.right]]
         for each in placed:
             yield Reason("quarantined", subject, each.organization, each.placed_ms, each.reason)
         adverse = _event_reason(state, subject) if holds & HELD_BY_EVENT else None

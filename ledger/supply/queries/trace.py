@@ -9,7 +9,6 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from itertools import islice
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
@@ -44,9 +43,6 @@ TRANSFORMATIONS_MAX: Final = 8
 products."""
 LEGS_MAX: Final = 128
 """The maximum number of items and lots that a trace follows through transformations."""
-LOOK_BACK_MAX: Final = 256
-"""How many earlier events of an item a trace reads to find the container that the item was in. If
-none of them tells, the item counts as unpacked."""
 _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
@@ -211,8 +207,8 @@ class _Tracer:
         self, subject: str, history: History, first: int, last: int
     ) -> Iterator[_Packing]:
         """Yields each stay of an item in a container, from event number `first` to `last`."""
-        inside = self._inside_before(subject, history, first)
-        for number, event in self._events(subject, history, first, last):
+        inside = self._inside_before(subject, history, first + 1)
+        for number, event in self._events(subject, history, first + 1, last):
             if not is_effective(event) or stays_packed(self.state, subject, number, event):
                 continue
             if inside is not None:
@@ -224,8 +220,7 @@ class _Tracer:
     def _inside_before(self, subject: str, history: History, first: int) -> tuple[str, int] | None:
         """Returns (container, number of the packing event) for the item `subject` just before event
         number `first`, or None if it was not packed."""
-        before = numbers_before(self.state, subject, history, first)
-        for number in islice(before, LOOK_BACK_MAX):
+        for number in numbers_before(self.state, subject, history, first):
             event = EVENT.get(decoded(self.state), number)
             if (
                 event

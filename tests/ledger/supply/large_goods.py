@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from ledger.schema.goods import SupplyCapture
-from ledger.schema.supply_fields import EVENT_LOTS_MAX, LOT_AMOUNT_MAX, MIXED_LOTS_MAX
+from ledger.schema.supply_fields import EVENT_LOTS_MAX, LOT_AMOUNT_MAX, QUANTITIES_MAX
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, quantities
 
 LARGEST_AMOUNT = (LOT_AMOUNT_MAX * 10**6 - 1, -6)
@@ -18,8 +18,8 @@ def long_number(number: int, characters: int = 0) -> str:
 
 
 def long_lots(first: int, gtin: str = GTIN, characters: int = 0) -> list[str]:
-    """Returns as many lots as fit in a container, numbered from `first`."""
-    numbers = range(first, first + MIXED_LOTS_MAX)
+    """Returns as many lots as one event can list, numbered from `first`."""
+    numbers = range(first, first + QUANTITIES_MAX)
     return [lot(long_number(number, characters), gtin) for number in numbers]
 
 
@@ -36,10 +36,10 @@ def largest_shipment(
     chain: SupplyHarness, characters: int
 ) -> tuple[list[str], list[SupplyCapture]]:
     """Returns pallets with as many lots as one event can move, and the events that ship them."""
-    pallets = [f"urn:pallet:{number:010}" for number in range(EVENT_LOTS_MAX // MIXED_LOTS_MAX)]
+    pallets = [f"urn:pallet:{number:010}" for number in range(EVENT_LOTS_MAX // QUANTITIES_MAX)]
     events: list[SupplyCapture] = []
     for number, pallet in enumerate(pallets):
-        lots = long_lots(number * MIXED_LOTS_MAX, characters=characters)
+        lots = long_lots(number * QUANTITIES_MAX, characters=characters)
         events += loading(chain, pallet, lots)
     events.append(chain.event("object", "OBSERVE", "shipping", pallets, receiver="wholesaler"))
     return pallets, events

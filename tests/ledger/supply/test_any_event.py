@@ -1,12 +1,18 @@
 """No event raises an exception in the rules, or loses goods, however little sense it makes."""
 
 from collections import Counter
-from typing import Any
+from typing import Any, get_args
 
-from ledger.schema.goods import CONTAINER, HELD_SUSPECT, PACKED_IN, SupplyCapture
+import pytest
+
+from ledger.schema.goods import CONTAINER, HELD_SUSPECT, SupplyCapture
+from ledger.schema.supply_fields import Status
+from ledger.state import DecodedState, Meter, Overlay
 from ledger.supply.amounts import millionths
+from ledger.supply.holdings import location_of
+from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.queries import items
-from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.harness import ROLES, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support import campaign
 from tests.support.randomness import rng
@@ -53,7 +59,21 @@ def check_goods(chain: SupplyHarness) -> None:
     assert sum(each.pieces for each in holdings) == len(PACKS)
     assert sum(millionths(each.amount) for each in holdings if each.amount) == 40_000_000
     loose = {name: each.loose for name, each in CONTAINER.scan(chain.state) if each.loose}
-    assert {key.rpartition(b"\0")[2] for key, _ in PACKED_IN.scan(chain.state)} == loose.keys()
+    state = Overlay(DecodedState(chain.state))
+    state.meter = Meter(10**6, pytest.fail)
+    places = [location_of(who, status) for who in ROLES for status in get_args(Status)]
+    indexed = [
+        (item, at)
+        for at in (*places, *map(incoming, ROLES))
+        for item, _ in containers_at(state, lot(), at)
+    ]
+    assert sorted(item.encode() for item, _ in indexed) == sorted(loose)
+    for item, at in indexed:
+        found = chain.custody(item)
+        sent = None if found.shipment is None else items.shipment(chain.state, found.shipment)
+        assert at == (
+            incoming(sent.receiver) if sent else location_of(found.custodian, found.status)
+        )
     packed = sum(millionths(it.amount) for each in loose.values() for it in each if it.amount)
     assert sum(millionths(each.packed) for each in holdings if each.packed) == packed
     check_blocked(chain)

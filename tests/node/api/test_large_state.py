@@ -35,8 +35,8 @@ from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
     EVENT_LOTS_MAX,
-    MIXED_LOTS_MAX,
     NESTED_LEVELS_MAX,
+    QUANTITIES_MAX,
     READINGS_MAX,
     UNITS_MAX,
     Amount,
@@ -128,7 +128,7 @@ class LargeChain(SupplyHarness):
 
     def load(self, gtin: str, levels: int) -> str:
         """Packs the most lots `levels` deep, and returns the outermost container."""
-        lots, outer = long_lots(MIXED_LOTS_MAX * next(self._numbers), gtin), self.container()
+        lots, outer = long_lots(QUANTITIES_MAX * next(self._numbers), gtin), self.container()
         self.capture_all(SELLER, *loading(self, outer, lots, rng.choice(UNITS)))
         self.lots += [lots[0], lots[-1]]
         self.subjects.append(outer)
@@ -153,7 +153,7 @@ class LargeChain(SupplyHarness):
     def commission_in_many_units(self) -> None:
         """Commissions lots in more units of measure than one recall's totals can list."""
         for units in (UNITS[:UNITS_MAX], UNITS[UNITS_MAX : 2 * UNITS_MAX]):
-            lots = long_lots(MIXED_LOTS_MAX * next(self._numbers))
+            lots = long_lots(QUANTITIES_MAX * next(self._numbers))
             amounts = [(lot, *LARGEST_AMOUNT, unit) for lot, unit in zip(lots, units, strict=True)]
             made = self.event("object", "ADD", "commissioning", quantities=quantities(*amounts))
             self.capture_all(SELLER, made)

@@ -117,17 +117,6 @@ def test_containers_nest_eight_deep(chain: SupplyHarness) -> None:
     )
 
 
-def test_lots_per_container_are_limited(chain: SupplyHarness) -> None:
-    items = [pack(f"{number:03}") for number in range(65)]
-    for number, item in enumerate(items):
-        assert chain.commission("manufacturer", item, lot=f"L{number}") == OK
-    assert chain.pack("manufacturer", CASE, *items) == Result(
-        "supply.too_many_lots", "actions[0].parent"
-    )
-    assert chain.pack("manufacturer", CASE, *items[:64]) == OK
-    assert chain.pack("manufacturer", CASE, items[64]).code == "supply.too_many_lots"
-
-
 def test_case_with_a_gtin_is_both_pack_and_container(chain: SupplyHarness) -> None:
     case = pack("case", COLD)
     chain.commission("manufacturer", *PACKS)

@@ -10,7 +10,6 @@ from chain.block import OK, Result
 from chain.types import DAY_MS
 from ledger.schema.goods import SHIPMENT, SupplyCapture
 from ledger.schema.supply_fields import EVENT_LOTS_MAX
-from ledger.supply.events.receiving import LOOSE_SHIPMENTS_MAX
 from ledger.supply.queries import items as queries
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 
@@ -227,7 +226,7 @@ def test_lots_per_event_are_limited(chain: SupplyHarness) -> None:
     for number, item in enumerate(items):
         assert chain.commission("manufacturer", item, lot=f"L{number}") == OK
     assert chain.ship("manufacturer", "wholesaler", *items) == Result(
-        "supply.too_many_lots", "actions[0].items"
+        "supply.heavy_event", "actions[0].items"
     )
     assert chain.ship("manufacturer", "wholesaler", *items[:256]) == OK
     assert chain.receive("wholesaler", *items[:256]) == OK
@@ -244,7 +243,7 @@ def test_voiding_reads_no_shipments_of_other_senders(made: SupplyHarness) -> Non
     one, crumb = quantities((lot(), 1, 0, "")), quantities((lot(), 1, -6, ""))
     assert made.ship("manufacturer", "wholesaler", quantities=one) == OK
     assert made.receive("wholesaler", quantities=one) == OK
-    for _ in range(LOOSE_SHIPMENTS_MAX + 1):
+    for _ in range(64 + 1):
         assert made.ship("wholesaler", "pharmacy", quantities=crumb) == OK
     assert made.ship("manufacturer", "pharmacy", quantities=one) == OK
     void = partial(made.event, "object", "OBSERVE", "void_shipping", receiver="pharmacy")
@@ -254,13 +253,13 @@ def test_voiding_reads_no_shipments_of_other_senders(made: SupplyHarness) -> Non
 
 
 def test_receiving_stops_reading_shipments_at_the_limit_on_lots(chain: SupplyHarness) -> None:
-    lots = [lot(f"L{each}") for each in range(EVENT_LOTS_MAX // LOOSE_SHIPMENTS_MAX + 2)]
-    everything = quantities(*[(each, LOOSE_SHIPMENTS_MAX, 0, "") for each in lots])
+    lots = [lot(f"L{each}") for each in range(EVENT_LOTS_MAX // 64 + 2)]
+    everything = quantities(*[(each, 64, 0, "") for each in lots])
     assert chain.commission("manufacturer", lot=None, quantities=everything) == OK
     ship = partial(chain.event, "object", "OBSERVE", "shipping", receiver="pharmacy")
     for each in lots:
-        events = [ship(quantities=quantities((each, 1, 0, ""))) for _ in range(LOOSE_SHIPMENTS_MAX)]
+        events = [ship(quantities=quantities((each, 1, 0, ""))) for _ in range(64)]
         assert chain.submit("manufacturer-service", *events) == OK
     receiving = chain.event("object", "OBSERVE", "receiving", quantities=everything)
     read, result = shipments_read(chain, "pharmacy", receiving)
-    assert (read, result.code) == (EVENT_LOTS_MAX + 1, "supply.too_many_lots")
+    assert (read, result.code) == (EVENT_LOTS_MAX, "supply.heavy_event")

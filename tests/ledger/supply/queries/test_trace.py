@@ -234,4 +234,12 @@ def test_cost_of_a_reused_crate_depends_only_on_the_items_stay() -> None:
         state.add_event("inspecting", "crate")
     state.reads = 0
     assert numbers(state.trace("pack")) == [boxed, moved, out]
-    assert state.reads < 700, "pages use binary search, and the look-back is bounded"
+    assert state.reads < 700, "pages use binary search, and the look-back ends at the packing"
+
+
+def test_a_later_page_finds_the_container_after_many_observations() -> None:
+    state = TraceState()
+    state.pack("crate", "pack")
+    seen = [state.add_event("inspecting", "pack") for _ in range(300)]
+    moved = state.add_event("shipping", "crate")
+    assert numbers(state.trace("pack", after=seen[-1])) == [moved]

@@ -1,0 +1,73 @@
+"""No limit hides a member's goods, and an event that does more work has to weigh more."""
+
+from collections.abc import Sequence
+from functools import partial
+
+import pytest
+
+from chain.block import OK
+from ledger.schema.goods import SupplyCapture
+from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, quantities
+from tests.ledger.supply.large_goods import loading, long_lots
+from tests.ledger.supply.quality_harness import quarantine
+
+ONE = quantities((lot(), 1, 0, ""))
+PALLET = "urn:pallet:1"
+
+
+def capture_all(chain: SupplyHarness, events: Sequence[SupplyCapture]) -> None:
+    for start in range(0, len(events), 50):
+        assert chain.submit("manufacturer-service", *events[start : start + 50]) == OK
+
+
+def totes_of(chain: SupplyHarness, count: int) -> list[str]:
+    """Returns totes that each have 64 lots with the longest names and amounts."""
+    totes = [f"urn:tote:{number:02}" for number in range(count)]
+    for number, tote in enumerate(totes):
+        capture_all(chain, list(loading(chain, tote, long_lots(64 * number))))
+    return totes
+
+
+def test_a_member_finds_its_own_cases_among_many(chain: SupplyHarness) -> None:
+    cases = [f"urn:case:{number:04}" for number in range(1_054)]
+    assert chain.commission("manufacturer", quantities=quantities((lot(), 1_054, 0, ""))) == OK
+    packing = partial(chain.event, "aggregation", "ADD", "packing", quantities=ONE)
+    capture_all(chain, [packing(parent=each) for each in cases])
+    assert chain.pack("manufacturer", PALLET, *cases[-3:]) == OK
+    assert chain.ship("manufacturer", "hospital", PALLET, cases[1_050]) == OK
+    give = partial(chain.dispense, "hospital", quantities=ONE)
+    assert give() == give() == chain.receive("hospital", PALLET) == give() == OK
+    assert chain.unpack("hospital", PALLET) == give() == OK
+    assert give().code == "supply.not_enough"
+    assert chain.ship("manufacturer", "hospital", quantities=ONE) == OK
+
+
+@pytest.mark.parametrize(("count", "code"), [(70, "ok"), (257, "supply.heavy_event")])
+def test_a_receipt_draws_on_all_deliveries(chain: SupplyHarness, count: int, code: str) -> None:
+    everything = quantities((lot(), count, 0, ""))
+    assert chain.commission("manufacturer", quantities=everything) == OK
+    ship = partial(chain.event, "object", "OBSERVE", "shipping", receiver="pharmacy")
+    capture_all(chain, [ship(quantities=ONE) for _ in range(count)])
+    assert chain.receive("pharmacy", quantities=everything).code == code
+    assert code == "ok" or chain.receive("pharmacy", quantities=everything, heavy=True) == OK
+
+
+def test_a_product_with_many_lots_can_be_quarantined_on_its_way(chain: SupplyHarness) -> None:
+    totes_of(chain, 17)
+    assert chain.commission("manufacturer", quantities=ONE) == OK
+    assert chain.ship("manufacturer", "hospital", quantities=ONE) == OK
+    assert chain.submit("hospital-admin", quarantine(f"01/{GTIN}")) == OK
+
+
+def test_the_fullest_pallet_moves_only_in_heavy_events(chain: SupplyHarness) -> None:
+    extra, *totes = totes_of(chain, 33)
+    assert chain.pack("manufacturer", PALLET, *totes).code == "supply.heavy_event"
+    assert chain.pack("manufacturer", PALLET, *totes, heavy=True) == OK
+    assert chain.pack("manufacturer", PALLET, extra).code == "supply.too_many_lots"
+    ship = partial(chain.event, "object", "OBSERVE", "shipping", receiver="hospital", heavy=True)
+    assert chain.capture("manufacturer", ship([PALLET], heavy=False)).code == "supply.heavy_event"
+    assert chain.capture("manufacturer", ship([PALLET, extra])).code == "supply.too_many_lots"
+    mistake = ship([PALLET])
+    assert chain.capture("manufacturer", mistake) == chain.declare("manufacturer", mistake) == OK
+    assert chain.capture("manufacturer", ship([PALLET])) == OK
+    assert chain.receive("hospital", *totes, heavy=True) == OK
