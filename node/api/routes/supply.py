@@ -383,6 +383,7 @@ async def get_recall(call: Call) -> RecallDetails:
         scope = tuple(each.item_class for each in covered if each.source is None)
         made = [(each.item_class, each.source) for each in covered if each.source is not None]
         derived = _derived(state, made[:OUTCOMES_LISTED_MAX])
+        cut = cut or len(made) > OUTCOMES_LISTED_MAX
         progress = tuple(RecallProgress(*it) for it in rows)
         return RecallDetails(recall, entry, scope, derived, progress, distribution, cut)
 
