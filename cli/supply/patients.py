@@ -1,8 +1,8 @@
 """`medlock supply recall patients`: finds the patients who received recalled goods.
 
 Each dispensing event has a patient tag, computed from the dispenser's key, the event ID and the
-dispenser's own patient identifier. The command recomputes the tags locally, so the identifiers
-never leave this machine.
+dispenser's own patient identifier. The command matches the tags locally, so the identifiers never
+leave this machine. The organization's gateway adds the patients whose records name the goods.
 """
 
 import codecs
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import click
 
-from chain.document import from_document, to_document
+from chain.document import to_document
 from chain.errors import InvalidMessage
 from cli.arguments import EXISTING_FILE, hex_id
 from cli.output import format_time, one_line, table
@@ -23,11 +23,12 @@ from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
 from client.committed_events import only_event
 from client.crypto.hidden_serials import ProductKeys
-from client.dispensing import patient_of, tag_keys
+from client.dispensing import patients_of, tag_keys
 from client.epcis.facts import hidden_name
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
+from client.models.supply import Dispensing
 from client.reading import RecordReader
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
@@ -38,6 +39,9 @@ _NO_MATCH: Final = "patients.no_match"
 _CAUTIONS: Final = {
     "refused": "rejected by the ledger (verify it)",
     "lot_unknown": "possibly affected",
+    "product_unknown": "possibly affected (no GTIN)",
+    "serial_unknown": "possibly affected (serial number unknown)",
+    "partly_indexed": "possibly affected (too many goods to index)",
     "no_patient": "ask the ward",
 }
 _GONE: Final = frozenset({404, 410})
@@ -48,9 +52,8 @@ _GONE: Final = frozenset({404, 410})
 @click.option(
     "--patients",
     "names",
-    callback=lambda _context, _option, file: read_patients(file),
+    callback=lambda _context, _option, file: read_patients(file) if file else (),
     type=EXISTING_FILE,
-    required=True,
     help=(
         "A file with your patient identifiers, one per line, as passed to capture --patient. "
         "Never leaves this machine."
@@ -60,6 +63,7 @@ _GONE: Final = frozenset({404, 410})
 async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> None:
     """Find the patients who received recalled goods from your organization.
 
+    Searches your dispensing events, which needs --patients, and your FHIR and HL7 v2 records.
     Also prints the quantities held and dispensed and the number of patients found, which you can
     report with `medlock supply recall acknowledge`.
     """
@@ -69,20 +73,47 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
             "finding patients requires an organization's service wallet",
             fix="use --as with the service wallet that captured the dispensing events",
         )
-    search = _Search(session, session.api.reader(), keys, names, session.products())
-    given = [
-        await search.result(to_document(each))
-        async for each in session.api.items(endpoints.DISPENSINGS, recall, organization=member)
-    ]
+    search = _Search(session, session.api.reader(), session.products())
+    listed = session.api.items(endpoints.DISPENSINGS, recall, organization=member)
+    given = await search.results([each async for each in listed], keys, names)
+    recorded, gaps = await _recorded(session, recall)
+    aliases = {it for each in recorded for it in (each["patient"], *each["numbers"])}
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
     counts = {
         "held": own[0]["held"] if own else [],
         "dispensed": own[0]["dispensed"] if own else [],
-        "resolved": len({each["patient"] for each in given} - {None}),
+        "resolved": len(recorded) + len({each["patient"] for each in given} - aliases - {None}),
     }
-    result = {"recall": recall.hex(), "organization": member, "given": given, "counts": counts}
+    result = {
+        "recall": recall.hex(),
+        "organization": member,
+        "given": given,
+        "recorded": recorded,
+        "gaps": gaps,
+        "counts": counts,
+    }
     await print_goods(session, result, _text(result))
+
+
+async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any]], list[str]]:
+    """Returns the patients whose records name recalled goods, and why any may be missing."""
+    found, unread, gaps = [], 0, []
+    try:
+        async for page in session.api.pages(endpoints.RECALL_RECORDS, "after", recall):
+            found += [to_document(each) for each in page.items]
+            unread += page.unread
+    except ApiError as error:  # The patients of the dispensing events must still be listed.
+        gaps.append(
+            f"your medical records were not searched in full ({error.code}); if you keep any here, "
+            "run this command again at the node with your gateway"
+        )
+    if unread:
+        gaps.append(
+            f"{unread} matching record(s) are denied to this wallet or cannot be read now; try "
+            "again, or ask a clinician to search in the web app"
+        )
+    return found, gaps
 
 
 def read_patients(file: Path) -> tuple[str, ...]:
@@ -118,26 +149,28 @@ def read_patients(file: Path) -> tuple[str, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Finds the patient who received the goods in each dispensing event. An event has only a keyed
-    hash of the patient's identifier (its patient tag), so the search hashes each identifier in
-    `names` until one matches."""
+    """Finds the patient who received the goods in each dispensing event."""
 
     session: Session
     reader: RecordReader
-    keys: Sequence[bytes]
-    names: Sequence[str]
     products: ProductKeys
     shown: dict[str, str] = field(default_factory=dict)
     """Maps the ledger's hashed identifier of each pack to the identifier printed on the pack."""
-    known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
+    tags: dict[int, tuple[bytes, str]] = field(default_factory=dict)
+    """The patient tag and event ID of each event that was read, by number."""
+    errors: dict[int, str | None] = field(default_factory=dict)
 
-    async def result(self, given: dict[str, Any]) -> dict[str, Any]:
-        """Returns the output row for `given`, an event that gave recalled goods to a patient. The
-        row names the patient, or says why the patient is unknown."""
+    async def results(
+        self, dispensings: Sequence[Dispensing], keys: Sequence[bytes], names: Sequence[str]
+    ) -> list[dict[str, Any]]:
+        """Returns a row for each dispensing, with one of `names` or why the patient is unknown."""
+        for number, entry in {each.number: each.event for each in dispensings}.items():
+            self.errors[number] = await self._read(number, entry)
+        found = patients_of(keys, self.tags, names)
+        return [self._row(to_document(each), found.get(each.number)) for each in dispensings]
+
+    def _row(self, given: dict[str, Any], patient: str | None) -> dict[str, Any]:
         number, event = int(given["number"]), given["event"]
-        if number not in self.known:
-            self.known[number] = await self._patient(event)
-        patient, why = self.known[number]
         return {
             "event": number,
             "lot": given["lot"],
@@ -147,14 +180,11 @@ class _Search:
             "given_ms": event["event_time_ms"],
             "patient": patient,
             "cautions": given["cautions"],
-            "why": None if patient is not None else why or _NO_MATCH,
+            "why": None if patient is not None else self.errors[number] or _NO_MATCH,
         }
 
-    async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
-        """Returns (patient identifier, error code) for the dispensing event in `result`. The
-        identifier is None if none of the identifiers being searched matches the keyed hash in the
-        event (its patient tag). The code is set only if the event cannot be read."""
-        entry: EventEntry = from_document(EventEntry, result, "event")
+    async def _read(self, number: int, entry: EventEntry) -> str | None:
+        """Notes an event's tag and hidden serial numbers. Returns an error code if it cannot."""
         assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:
             key = await self.reader.category_key(document_name(entry))
@@ -162,30 +192,35 @@ class _Search:
             raw = open_document(attachment, entry, key, self.session.network.chain_id)
             event = only_event(raw)
         except (NotARecipient, Tampered, InvalidMessage) as error:
-            return None, error.code
+            return error.code
         except ApiError as error:
             if error.status in _GONE:
-                return None, error.code
+                return error.code
             raise
         for gtin, secret in (await self.products.readable(event)).items():
             if secret is not None:
                 named = [each for each in event.epcs if each.gtin == gtin and each.serial]
                 self.shown |= {hidden_name(each, secret, "item"): each.text for each in named}
-        return patient_of(self.keys, entry.tag, event.event_id, self.names), None
+        self.tags[number] = entry.tag, event.event_id
+        return None
 
 
 def _text(result: dict[str, Any]) -> str:
     counts, given = result["counts"], result["given"]
     held, dispensed = format_totals(counts["held"]), format_totals(counts["dispensed"])
-    if not given:
-        head = f"{result['organization']} has not dispensed any of the recalled goods"
-    else:
-        rows = [
-            (what, each["how"], format_time(each["given_ms"]), _format_patient(each))
-            for each in given
-            for what in _goods(each)
-        ]
+    rows = [
+        (what, each["how"], format_time(each["given_ms"]), _format_patient(each))
+        for each in given
+        for what in _goods(each)
+    ]
+    rows += [_record_row(each, it) for each in result["recorded"] for it in each["records"]]
+    if rows:
         head = table(("goods", "status", "when", "patient"), rows)
+    elif result["gaps"]:
+        head = f"no dispensing event of {result['organization']} names the recalled goods"
+    else:
+        head = f"{result['organization']} has not dispensed any of the recalled goods"
+    head += "".join(f"\nthe list may be incomplete: {each}" for each in result["gaps"])
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     return (
@@ -194,6 +229,17 @@ def _text(result: dict[str, Any]) -> str:
         f"recall acknowledge {result['recall']} --held {quote(held)} --dispensed "
         f"{quote(dispensed)} --resolved {counts['resolved']} --notified N"
     )
+
+
+def _record_row(patient: dict[str, Any], record: dict[str, Any]) -> tuple[str, str, str, str]:
+    goods = ", ".join(f"{it} {record[it]}" for it in ("gtin", "lot", "serial") if record[it])
+    name = ", ".join(filter(None, (patient["name"], *patient["numbers"]))) or patient["patient"]
+    notes = [_CAUTIONS[each] for each in record["cautions"]]
+    if record["is_new"]:
+        notes.append("new since your acknowledgment")
+    status = f"recorded ({record['reference'].partition('/')[0]})"
+    who = "; ".join([one_line(name), *notes])
+    return one_line(goods), status, format_time(record["written_ms"]), who
 
 
 def _goods(given: dict[str, Any]) -> list[str]:

@@ -40,16 +40,21 @@ _DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
 
 def add_vaccinations(builder: Builder, message: Message) -> None:
     """Adds to `builder` the Immunizations and Observations of a vaccination (VXU) message."""
+    lots: dict[str, list[str]] = {}
     for order in message.split("ORC"):
         options = {"per_patient": True, "is_restricted": is_restricted(order.all("ORC"))}
         for group in order.split("RXA"):
             if group.header.name == "RXA":
-                _add_vaccination(builder, group, options)
+                _add_vaccination(builder, group, options, lots)
             else:
                 add_observations(builder, group, "", {}, **options)
 
 
-def _add_vaccination(builder: Builder, group: Message, options: Element) -> None:
+def _add_vaccination(
+    builder: Builder, group: Message, options: Element, lots: dict[str, list[str]]
+) -> None:
+    """Adds one RXA. `lots` collects the lot numbers by Immunization, because a recall must find
+    each lot of a dose that was mixed from two vials or repeated on the same day."""
     rxa, rxr = group.header, group.first("RXR")
     vaccine = required(identity(rxa.field(5)), rxa, 5, "vaccine")
     day = builder.one(rxa, 3, datatypes.date)
@@ -60,6 +65,8 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
         status = "entered-in-error"
     elif rxa.value(21) == "A":  # The vaccination may have been deleted before.
         status = status or "completed"
+    used = lots.setdefault(key, []) if status in (None, "completed") else []
+    used += filter(None, map(words, rxa.repetitions(15)))
     elements = {
         "status": status,
         "statusReason": builder.concept(rxa, 18),
@@ -68,7 +75,7 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
         "occurrenceDateTime": builder.time(rxa, 3) or day,
         "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
         "performer": [{"actor": each} for each in builder.each(rxa, 10, datatypes.staff)],
-        "lotNumber": builder.one(rxa, 15, words),
+        "lotNumber": ", ".join(dict.fromkeys(used)) or builder.one(rxa, 15, words),
         "expirationDate": builder.one(rxa, 16, datatypes.date),
         "manufacturer": {"display": builder.one(rxa, 17, datatypes.label)},
         "isSubpotent": rxa.value(20) == "PA" or None,

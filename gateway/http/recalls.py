@@ -8,14 +8,19 @@ from msgspec import Meta
 
 from chain.document import from_document
 from chain.errors import InvalidMessage
+from client import endpoints
 from client.crypto.note import open_note
-from client.dispensing import patient_of, tag_keys
+from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
 from client.models.paging import GoodsPage, Page
-from client.models.supply import Dispensing
+from client.models.supply import AffectedPatients, Dispensing
 from client.redacted import Redacted
-from gateway.http.app_keys import CHAIN, SUPPLY
+from gateway.http.app_keys import CHAIN, RESOURCES, SUPPLY
 from gateway.http.records import NoteDocument
+from gateway.records.permissions import Requester
+from gateway.repository.caller import Caller
+from gateway.repository.context import Context
+from gateway.repository.recalled_patients import affected_patients
 from ledger.ids import organization_owner
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
@@ -23,17 +28,16 @@ from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
-from node.api.server.parameters import number
+from node.api.server.parameters import matching, named, number
 from node.api.server.problems import not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-CANDIDATES_MAX: Final = 5_000
-DISPENSINGS_MAX: Final = 50
-"""The maximum number of dispensing events per page. Each must be checked against every patient ID
-in the request."""
-_BODY_BYTES_MAX: Final = 1 << 20
+CANDIDATES_MAX: Final = 100_000
+DISPENSINGS_MAX: Final = 500
+PATIENTS_MAX: Final = 500
+_BODY_BYTES_MAX: Final = 8 << 20
 RECALL_ROUTES: Final = Router()
 
 
@@ -79,19 +83,16 @@ async def find_recall_patients(call: Call) -> web.Response:
     The patient IDs in the request are not stored.
     """
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
-    names = from_document(Candidates, parse_json(body)).patients
+    names = await call.backend.in_thread(
+        lambda: from_document(Candidates, parse_json(body)).patients
+    )
     page = await dispensings_of(call, call.request.app[CHAIN].member)
     opened = await call.request.app[SUPPLY].events.open([each.number for each in page.items])
     keys = tag_keys(call.request.app[CHAIN].wallet)
-
-    def search() -> dict[int, str | None]:
-        return {
-            each.number: patient_of(keys, each.entry.tag, str(each.event.get("eventID")), names)
-            for each in opened
-            if each.entry.tag is not None
-        }
-
-    found = await call.backend.in_thread(search)
+    tags = {
+        it.number: (it.entry.tag, str(it.event.get("eventID"))) for it in opened if it.entry.tag
+    }
+    found = await call.backend.in_thread(lambda: patients_of(keys, tags, names))
     _LOG.info(
         "%s checked %d patient IDs against recall %s",
         call.authenticated.principal.hex(),
@@ -99,9 +100,35 @@ async def find_recall_patients(call: Call) -> web.Response:
         call.arguments["id"].hex(),
     )
     matches = tuple(
-        MatchDocument(each, found.get(each.number), each.number in found) for each in page.items
+        MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
     )
     return call.reply(await with_product_names(call, Page(matches, page.next)))
+
+
+@RECALL_ROUTES.get(
+    endpoints.RECALL_RECORDS,
+    fhir("rs", "Patient"),
+    RECALL_ID,
+    named("after", matching("[0-9a-f]{64}"), "the `next` value of the previous page"),
+    number("limit", 1, PATIENTS_MAX, "maximum number of patients per page", PATIENTS_MAX),
+)
+async def find_recall_records(call: Call) -> AffectedPatients:
+    """Lists the patients who received recalled goods according to this organization's FHIR records.
+
+    Each listed record is logged as a read for treatment. A page can be empty without being the
+    last.
+    """
+    app, known, recall = call.request.app, call.authenticated, call.arguments["id"]
+    or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
+    caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
+    _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
+    return await affected_patients(
+        Context(app[RESOURCES], caller),
+        recall,
+        app[SUPPLY].products.key,
+        call.arguments["limit"],
+        call.arguments["after"] or "",
+    )
 
 
 @RECALL_ROUTES.route(

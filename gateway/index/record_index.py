@@ -28,6 +28,7 @@ from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
+from gateway.fhir.goods import GOODS_TYPES
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.names import source_of
@@ -207,6 +208,20 @@ class RecordIndex:
                 for owner in owners
                 for record in self._index.with_token(rows, resource_type, parameter, value, owner)
             }
+
+    def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
+        """Yields the own and shared records that have one of the (search parameter, code) `terms`
+        for goods, or too many goods to index. Does not check permissions."""
+        keys = self._index.keys
+        wanted = [keys.value(kind, *each) for each in terms for kind in GOODS_TYPES]
+        wanted += [keys.cut(kind, "lot") for kind in GOODS_TYPES]
+        with self._database.reading() as rows:
+            yield from self._index.with_terms(rows, wanted)
+
+    def referring_to(self, record: bytes) -> Iterator[tuple[bytes, Entry]]:
+        """Yields the own and shared records that refer to `record`. Does not check permissions."""
+        with self._database.reading() as rows:
+            yield from self._index.with_terms(rows, [self._index.keys.target(record.hex())])
 
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes

@@ -3,7 +3,7 @@
 import pytest
 
 from client.crypto.sealing import new_private_key
-from client.dispensing import TAG_BYTES, patient_of, tag_keys, tag_of
+from client.dispensing import TAG_BYTES, patients_of, tag_keys, tag_of
 from client.wallets.wallet import new_wallet
 from tests.support.randomness import random_bytes
 
@@ -17,16 +17,19 @@ def site(*keys: bytes) -> tuple[bytes, ...]:
 
 def test_site_finds_its_patient_even_after_key_replacement() -> None:
     (old,) = site(b"o" * 32)
-    tag = tag_of(old, "patient 7", "urn:uuid:1")
-    assert patient_of(site(b"n" * 32, b"o" * 32), tag, "urn:uuid:1", PATIENTS) == "patient 7"
+    keys = site(b"n" * 32, b"o" * 32)
+    given = {1: (old, "patient 7"), 2: (old, "patient 7"), 3: (keys[0], "patient 8")}
+    events = {it: (tag_of(*given[it], f"urn:{it}"), f"urn:{it}") for it in given}
+    assert patients_of(keys, events, PATIENTS) == {it: given[it][1] for it in given}
 
 
 @pytest.mark.guarantee("P25")
 def test_other_sites_cannot_resolve_a_tag() -> None:
     (ours,), theirs = site(b"o" * 32), site(b"t" * 32)
     tag = tag_of(ours, "patient 7", "urn:uuid:1")
-    assert patient_of(theirs, tag, "urn:uuid:1", PATIENTS) is None
-    assert patient_of((ours,), tag, "urn:uuid:1", PATIENTS[:7]) is None
+    assert not patients_of(theirs, {1: (tag, "urn:uuid:1")}, PATIENTS)
+    assert not patients_of((ours,), {1: (tag, "urn:uuid:1")}, PATIENTS[:7])
+    assert not patients_of((ours,), {1: (tag, "urn:uuid:2")}, PATIENTS)
 
 
 @pytest.mark.guarantee("P25")

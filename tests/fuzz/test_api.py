@@ -74,7 +74,7 @@ ELSEWHERE: Final = {
     # This needs a co-signing session too; see the web app's test of a block from the future.
     "getCosigningTime",
     # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
-    *("findRecallPatients", "readRecallNote", "listWaitingEvents"),
+    *("findRecallPatients", "findRecallRecords", "readRecallNote", "listWaitingEvents"),
     # This needs a second hospital's patient with a card; see the gateway's join tests.
     "joinPatients",
     # These need a service that the operator has listed; see the gateway's export tests.

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from chain.codec import Codec, Record
+from gateway.fhir.goods import Goods
 
 ENTRY_BYTES_MAX: Final = 524_288
 
@@ -28,7 +29,8 @@ class Entry(Record, frozen=True, gc=False):
     for the `:text` and `:identifier` modifiers. `bare` lists parameters whose element exists but
     has no searchable value, and `cut` those whose values were truncated. `targets` has the ids of
     the records that the resource refers to, even in elements without a search parameter. If there
-    are too many, it has only the owners of the rest, in hex.
+    are too many, it has only the owners of the rest, in hex. `goods` has what a recall needs to
+    tell whether it affects the resource.
     """
 
     type: str
@@ -43,6 +45,7 @@ class Entry(Record, frozen=True, gc=False):
     bare: tuple[str, ...]
     cut: tuple[str, ...]
     targets: tuple[str, ...] = ()
+    goods: tuple[Goods, ...] = ()
 
     def present(self) -> set[str]:
         """Returns the search parameters whose element exists in the resource, and which therefore

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value, compact
+from gateway.fhir.goods import GOODS_TYPES, Goods, goods_in
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -25,6 +26,9 @@ from gateway.fhir.search.entry import (
     Token,
 )
 from gateway.fhir.search.parameters import (
+    GOODS,
+    WITHOUT_GTIN,
+    WITHOUT_LOT,
     Parameter,
     code_first,
     parameters_of,
@@ -136,6 +140,7 @@ class _Extraction:
     quantities: dict[str, tuple[Quantity, ...]] = field(default_factory=dict)
     bare: list[str] = field(default_factory=list)
     cut: list[str] = field(default_factory=list)
+    goods: tuple[Goods, ...] = ()
 
     def take(self, parameters: Iterable[Parameter], elements: dict[str, Value]) -> None:
         """Collects the values that `parameters` have in some of a resource's top-level elements."""
@@ -157,7 +162,11 @@ class _Extraction:
             self.cut += part.cut
 
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
-        """Collects a Binary's security context, and the values of composite parameters."""
+        """Collects a Binary's security context, goods, and the values of composite parameters."""
+        # Most resources are Observations, which can name goods only in a string.
+        is_measurement = resource_type == "Observation" and "valueString" not in resource
+        if resource_type in GOODS_TYPES and not is_measurement:
+            self._take_goods(goods_in(resource))
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
@@ -181,7 +190,24 @@ class _Extraction:
             tuple(sorted(self.bare)),
             tuple(sorted(self.cut)),
             _targets(resource, self.values_max * REFERENCES_FACTOR),
+            self.goods,
         )
+
+    def _take_goods(self, found: Iterator[Goods]) -> None:
+        self.goods = tuple(
+            (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
+            for gtin, lot, serial in islice(found, self.values_max)
+        )
+        if next(found, None):
+            self.cut += [each.name for each in GOODS]
+        tokens = {
+            "gtin": {("", gtin) for gtin, _, _ in self.goods if gtin},
+            "lot": {(gtin, fold_code(lot)) for gtin, lot, _ in self.goods if lot},
+            "serial": {(gtin, fold_code(serial)) for gtin, _, serial in self.goods if serial},
+            WITHOUT_LOT: {("", gtin) for gtin, lot, _ in self.goods if gtin and not lot},
+            WITHOUT_GTIN: {("", "true") for gtin, _, serial in self.goods if serial and not gtin},
+        }
+        self.tokens |= {name: tuple(sorted(each)) for name, each in tokens.items() if each}
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
         """Collects the values of `parameter`, and returns whether there were any."""

@@ -9,7 +9,8 @@ import json
 from collections.abc import Mapping
 from typing import Final
 
-from gateway.fhir.r4 import R4
+from gateway.fhir.goods import GOODS_TYPES
+from gateway.fhir.r4 import R4, Path
 from gateway.fhir.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
 
@@ -19,8 +20,18 @@ LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
 
 COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
 """The search parameters that all resource types have, in addition to `_id` and `_lastUpdated`."""
+GOODS: Final = tuple(Parameter(name, "token") for name in ("gtin", "lot", "serial"))
+"""The search parameters for the goods that a resource states. R4 has none for most elements."""
+WITHOUT_LOT: Final = "gtin$without-lot"
+"""The name under which a GTIN is also indexed if the resource does not state the lot."""
+WITHOUT_GTIN: Final = "serial$without-gtin"
+"""The name under which the code `true` is indexed for a serial number of an unknown product."""
+_DEVICE_PATHS: Final = (Path(("focalDevice", "manipulated")), Path(("usedReference",)))
+_ADDED: Final = dict.fromkeys(GOODS_TYPES, GOODS) | {
+    "Procedure": (*GOODS, Parameter("device", "reference", _DEVICE_PATHS, ("Device",)))
+}
 _TABLE: Final = {
-    name: {each.name: each for each in (*R4.common, *defined.parameters)}
+    name: {each.name: each for each in (*R4.common, *defined.parameters, *_ADDED.get(name, ()))}
     for name, defined in R4.resources.items()
     if defined.parameters
 }

@@ -5,7 +5,7 @@ The index has each record's current version. Methods run in the caller's databas
 
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
@@ -132,6 +132,19 @@ class Index:
             (key, self._organization, *records_of(owner)),
         )
         return [record for (record,) in found]
+
+    def with_terms(self, rows: Rows, keys: Sequence[int]) -> Iterator[tuple[bytes, Entry]]:
+        """Yields (record, search values) for the resources with one of the index hashes `keys`
+        that this organization wrote or that no patient owns. A resource can appear repeatedly."""
+        for start in range(0, len(keys), _RECORDS_PER_STATEMENT):
+            part = keys[start : start + _RECORDS_PER_STATEMENT]
+            for record, stored in rows.all(
+                "SELECT r.record, e.entry FROM terms t CROSS JOIN resource r CROSS JOIN entries e"
+                f" WHERE t.key IN ({_marks(part)}) AND r.id = t.id AND e.id = r.id"
+                " AND (r.author = ? OR r.public = 1)",
+                (*part, self._organization),
+            ):
+                yield record, self.unpack(stored)
 
     def own_patients(self, rows: Rows) -> list[bytes]:
         """Returns the ids of the undeleted Patient records that this organization wrote."""

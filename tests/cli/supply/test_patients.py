@@ -161,7 +161,8 @@ def test_another_site_cannot_link_a_tag_to_a_patient(cli: SupplyCommands) -> Non
         *("supply", "recall", "patients", recall, "--as", "hospital-b"),
         *("--patients", cli.file("p", "carl\n")),
     )
-    assert "hospital-b has not dispensed any of the recalled goods" in text
+    assert "no dispensing event of hospital-b names the recalled goods" in text
+    assert "your medical records were not searched" in text, "this node has no gateway"
     assert "--held 0 --dispensed 0 --resolved 0" in text
 
 

@@ -1,0 +1,116 @@
+"""Reads the GTINs, lot numbers and serial numbers that a resource states."""
+
+import re
+from base64 import b64decode
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import product
+from typing import Final, TypeAlias
+
+from chain.errors import InvalidMessage
+from client.bundle import objects_at
+from client.epcis.barcode import read_barcode
+from client.epcis.identifiers import parse_identifier
+from client.epcis.keys import check_digit
+from gateway.fhir.names import Resource
+
+Goods: TypeAlias = tuple[str, str, str]
+"""A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
+
+DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
+USING_TYPES: Final = DRUG_TYPES | {
+    *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
+    *("ExplanationOfBenefit", "MedicationAdministration", "MedicationDispense"),
+    *("MedicationStatement", "Procedure", "SupplyDelivery"),
+}
+"""The types whose reference to a drug or device means that it was used, and not merely ordered."""
+GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Immunization", "Observation"}
+"""The types in which goods are indexed."""
+
+_GTIN_SYSTEM: Final = re.compile(
+    r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
+)
+_LEADING_GTIN: Final = re.compile(r"(?:\]..)?[({]?01[)}]?([0-9]{14})")
+_CODINGS: Final = tuple(
+    f"{each}.coding"
+    for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
+)
+_IDENTIFIERS: Final = (
+    "identifier",
+    *(
+        f"{each}.identifier"
+        for each in ("device", "focalDevice.manipulated", "medicationReference", "usedReference")
+    ),
+)
+_LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
+_ANY_YEAR: Final = 2_000
+
+
+def goods_in(resource: Resource) -> Iterator[Goods]:
+    """Yields the goods that `resource` and the resources inside it state. If elements contradict
+    each other, it yields every combination, so the caller must limit how many it takes."""
+    gtins, lots, serials = _stated(resource)
+    # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
+    lots += [part for each in lots for part in re.split("[,;]", each)]
+    columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
+    gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
+    yield from filter(any, product(gtins, lots, serials))
+    for _, inner in objects_at(resource, ("contained", "entry.resource")):
+        yield from goods_in(inner)
+
+
+def _stated(resource: Resource) -> tuple[list[str], list[str], list[str]]:
+    """Returns the unchecked GTINs, lot numbers and serial numbers in a resource's own elements."""
+    gtins = _texts(resource, "udiCarrier.deviceIdentifier")
+    lots = _texts(resource, "lotNumber", "batch.lotNumber", "instance.identifier.value")
+    serials = _texts(resource, "serialNumber")
+    barcodes = [*_texts(resource, "udiCarrier.carrierHRF"), *gtins]
+    for text in _texts(resource, "udiCarrier.carrierAIDC"):
+        with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
+            barcodes.append(b64decode(text).decode("latin-1"))
+    for _, each in objects_at(resource, (*_CODINGS, *_IDENTIFIERS)):
+        values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
+        if "SNO" in kinds:
+            serials += values
+        elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(each.get("system"))):
+            gtins += values
+            barcodes += values
+        elif _LOINC_LOT in values:
+            lots += _texts(resource, "valueString")
+        elif _LOINC_UDI in values:
+            barcodes += _texts(resource, "valueString")
+    for gtin, lot, serial in map(_scanned, barcodes):
+        gtins.append(gtin)
+        lots.append(lot)
+        serials.append(serial)
+    return gtins, lots, serials
+
+
+def _texts(element: Resource, *paths: str) -> list[str]:
+    """Returns the strings at the dotted `paths`."""
+    found = []
+    for path in paths:
+        parent, _, name = path.rpartition(".")
+        holders = [each for _, each in objects_at(element, (parent,))] if parent else [element]
+        found += [text.strip() for each in holders if isinstance(text := each.get(name), str)]
+    return found
+
+
+def _scanned(barcode: str) -> Goods:
+    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN."""
+    try:
+        if barcode.startswith(("http", "urn:")):
+            item = parse_identifier(barcode)
+            return item.gtin, item.lot, item.serial
+        read = read_barcode(barcode, _ANY_YEAR)
+    except InvalidMessage:
+        leading = _LEADING_GTIN.match(barcode)
+        return leading[1] if leading else "", "", ""
+    return read.item.gtin, read.lot, read.item.serial
+
+
+def _gtin(text: str) -> str:
+    """Returns `text` with 14 digits, or `""` if it is invalid. A mistyped GTIN must not make
+    recalled goods look like another manufacturer's."""
+    is_valid = re.fullmatch("[0-9]{8}|[0-9]{12,14}", text) and check_digit(text[:-1]) == text[-1]
+    return text.zfill(14) if is_valid else ""

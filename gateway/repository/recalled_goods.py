@@ -1,0 +1,109 @@
+"""Decides whether a recall affects the goods that a medical record states."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import cache
+from string import digits
+from urllib.parse import unquote
+
+from chain.errors import InvalidMessage
+from client.epcis.facts import hidden_name
+from client.epcis.keys import check_digit, from_elements
+from client.models.supply import RecordCaution
+from gateway.fhir.goods import Goods
+from gateway.fhir.search.parameters import WITHOUT_GTIN, WITHOUT_LOT
+from gateway.fhir.search.text import fold_code
+from ledger.schema.goods import ITEM, PRODUCT
+from ledger.state import DecodedState
+from ledger.supply.naming import gtin_of, is_lot, is_product, is_same_trade_item, product_name
+from ledger.supply.queries.inventory import lots_of
+from ledger.supply.queries.recalled import covered
+
+Cautions = tuple[RecordCaution, ...]
+
+
+@dataclass(slots=True)
+class _Part:
+    """What is recalled of one product. `item_lots` has `""` if the lot of an item is unknown."""
+
+    is_whole: bool = False
+    lots: set[str] = field(default_factory=set)
+    items: set[str] = field(default_factory=set)
+    item_lots: set[str] = field(default_factory=set)
+
+
+class RecalledGoods:
+    """The goods that one recall covers. `key_of` returns the key that hides a GTIN's serial
+    numbers, if this organization has it. All methods are blocking."""
+
+    def __init__(
+        self, state: DecodedState, recall: bytes, key_of: Callable[[str], bytes | None]
+    ) -> None:
+        self._state = state
+        self._key_of = cache(key_of)
+        self._parts: defaultdict[str, _Part] = defaultdict(_Part)
+        for name in (each.item_class for _, each in covered(state, recall)):
+            if (gtin := gtin_of(name)) is None:
+                continue
+            part = self._parts[gtin]
+            if is_product(name):
+                part.is_whole = True
+                part.lots.update(filter(None, map(_lot_number, lots_of(state, (name,)))))
+            elif is_lot(name):
+                part.lots.add(_lot_number(name))
+            else:
+                part.items.add(fold_code(name))
+                part.item_lots.add(self._lot_of(name))
+
+    def terms(self) -> Iterator[tuple[str, str]]:
+        """Yields the (search parameter, code) pairs that find all records that may be affected."""
+        yield WITHOUT_GTIN, "true"
+        for gtin, part in self._parts.items():
+            yield from (("lot", each) for each in part.lots | part.item_lots)
+            for stem in (indicator + gtin[1:13] for indicator in digits):
+                name = "gtin" if part.is_whole or part.items else WITHOUT_LOT
+                yield name, stem + check_digit(stem)
+
+    def matches(self, goods: Goods) -> Iterator[Cautions]:
+        """Yields what is uncertain for each recalled product that `goods` may belong to."""
+        stated = goods[0]
+        for gtin in self._parts:
+            if stated and not is_same_trade_item(product_name(stated), product_name(gtin)):
+                continue
+            if (cautions := self._match(gtin, goods)) is not None:
+                yield cautions if stated else ("product_unknown", *cautions)
+
+    def _match(self, gtin: str, goods: Goods) -> Cautions | None:
+        stated, lot, serial = goods
+        part, item = self._parts[gtin], self._item(gtin, serial)
+        lot = fold_code(lot) or self._lot_of(item)
+        if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
+            return ()
+        if stated and part.lots and not lot:
+            return ("lot_unknown",)
+        is_in_lot = lot and lot in part.item_lots
+        may_be_in_lot = stated and (not lot or "" in part.item_lots)
+        if part.items and not item and (is_in_lot or may_be_in_lot):
+            return ("serial_unknown",)
+        return None
+
+    def _item(self, gtin: str, serial: str) -> str:
+        """Returns the ledger's name for a serial number, or `""` if it cannot be determined."""
+        try:
+            item = from_elements([("01", gtin), ("21", serial)])
+        except InvalidMessage:
+            return ""
+        product = PRODUCT.get(self._state, gtin)
+        if product is None or product.seals is None:
+            return item.text
+        key = self._key_of(gtin)
+        return "" if key is None else hidden_name(item, key, "serialNumber")
+
+    def _lot_of(self, item: str) -> str:
+        entry = ITEM.get(self._state, item) if item else None
+        return "" if entry is None else _lot_number(entry.lot)
+
+
+def _lot_number(name: str) -> str:
+    return fold_code(unquote(name.partition("/10/")[2]))

@@ -1,0 +1,143 @@
+"""Finds the patients who received recalled goods according to the organization's own records.
+
+The index selects the records without checking permissions. Each is then read and logged as the
+caller, and one that cannot be read is counted, so that the caller knows that the list has a gap.
+"""
+
+import hmac
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from functools import cache, partial
+from typing import Final, NamedTuple
+
+from client.bundle import objects_at
+from client.models.supply import AffectedPatient, AffectedPatients, AffectedRecord
+from gateway.fhir.goods import DRUG_TYPES, USING_TYPES, Goods
+from gateway.fhir.names import Resource
+from gateway.fhir.search.entry import Entry
+from gateway.index.record_index import RecordIndex
+from gateway.records.reading import Opened
+from gateway.repository.context import Context
+from gateway.repository.recalled_goods import Cautions, RecalledGoods
+from gateway.repository.resources import resource_of
+from gateway.repository.search_results import open_and_index
+from ledger import queries
+from ledger.identity.links import person_of
+from ledger.ids import owner_of
+from ledger.schema.quality import ACKNOWLEDGMENT
+
+_NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
+
+
+class _Match(NamedTuple):
+    """A record that states `goods`, or that refers to a record that does."""
+
+    record: bytes
+    type: str
+    goods: Goods
+    cautions: Cautions
+
+
+class _Person(NamedTuple):
+    """An affected patient, with their place in the list and their Patient record, if any."""
+
+    place: str
+    pseudonym: bytes
+    patient: bytes | None
+    matches: list[_Match]
+
+
+async def affected_patients(
+    context: Context, recall: bytes, key_of: Callable[[str], bytes | None], limit: int, after: str
+) -> AffectedPatients:
+    """Returns up to `limit` patients after the page token `after`. `key_of` returns the key that
+    hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
+    await context.store.index_status.wait_until_current()
+    people = await context.in_search_thread(
+        partial(_people, context, recall, key_of, limit + 1, after)
+    )
+    page, records = people[:limit], []
+    for person in page:
+        allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
+        records += [*allowed, person.patient] if allowed and person.patient else allowed
+    opened = await open_and_index(context, records)
+
+    def build() -> AffectedPatients:
+        with context.store.chain.snapshot() as state:
+            answer = ACKNOWLEDGMENT.get(state, recall, context.store.chain.owner)
+        rows = (_row(each, opened, answer.acknowledged_ms if answer else None) for each in page)
+        return AffectedPatients(
+            tuple(each for each in rows if each.records),
+            sum(match.record not in opened for each in page for match in each.matches),
+            page[-1].place if len(people) > limit else None,
+        )
+
+    return await context.in_thread(build)
+
+
+def _people(
+    context: Context, recall: bytes, key_of: Callable[[str], bytes | None], limit: int, after: str
+) -> list[_Person]:
+    store = context.store
+    by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
+    with store.chain.snapshot() as state:
+        for match in _matches(store.record_index, RecalledGoods(state, recall, key_of)):
+            if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
+                by_ids[person_of(state, owner).merged(owner)].append(match)
+    # A page token must not reveal a patient whose records the caller may not read.
+    key = store.vault.derive(b"recall pages")
+    places = {hmac.digest(key, recall + ids[0], "sha256").hex(): ids for ids in by_ids}
+    people = []
+    for place in sorted(each for each in places if each > after)[:limit]:
+        ids = places[place]
+        patient = next(iter(store.record_index.own_of_type(ids, "Patient")), None)
+        people.append(_Person(place, ids[0], patient, by_ids[ids]))
+    return people
+
+
+def _matches(index: RecordIndex, recalled: RecalledGoods) -> list[_Match]:
+    """Returns the records that say that recalled goods were used, each with its surest match."""
+    cautions_of = cache(lambda goods: list(recalled.matches(goods)))
+    pending: list[tuple[bytes, Entry, Goods, Cautions]] = []
+    for record, entry in index.with_goods(set(recalled.terms())):
+        pending += [(record, entry, it, each) for it in entry.goods for each in cautions_of(it)]
+        if "lot" in entry.cut:
+            pending.append((record, entry, ("", "", ""), ("partly_indexed",)))
+    # The stack reaches every record from its surest match first.
+    pending.sort(key=lambda each: -len(each[3]))
+    found, seen = [], set()
+    while pending:
+        record, entry, goods, cautions = pending.pop()
+        if record in seen:
+            continue
+        seen.add(record)
+        is_drug = entry.type in DRUG_TYPES
+        referrers = index.referring_to(record) if is_drug or entry.type == "Device" else ()
+        uses = [(it, use, goods, cautions) for it, use in referrers if use.type in USING_TYPES]
+        pending += uses
+        is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
+        if is_given and not (is_drug and uses):
+            found.append(_Match(record, entry.type, goods, cautions))
+    return sorted(found)
+
+
+def _row(
+    person: _Person, opened: Mapping[bytes, Opened], acknowledged_ms: int | None
+) -> AffectedPatient:
+    records = []
+    for match in (each for each in person.matches if each.record in opened):
+        written_ms = opened[match.record].entry.timestamp_ms
+        is_new = acknowledged_ms is not None and written_ms >= acknowledged_ms
+        reference = f"{match.type}/{match.record.hex()}"
+        records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
+    patient = resource_of(opened[person.patient]) if person.patient in opened else {}
+    numbers = (str(it["value"]) for _, it in objects_at(patient, ("identifier",)) if "value" in it)
+    return AffectedPatient(person.pseudonym, _name(patient), tuple(numbers), tuple(records))
+
+
+def _name(patient: Resource) -> str:
+    names = [each for _, each in objects_at(patient, ("name",))]
+    name = min(names, key=lambda each: each.get("use") in ("old", "maiden"), default={})
+    given = name.get("given")
+    parts = [*(given if isinstance(given, list) else ()), name.get("family")]
+    return " ".join(str(each) for each in parts if each) or str(name.get("text", ""))

@@ -1,0 +1,206 @@
+"""A recall finds the patients whose FHIR records or HL7 v2 messages name the goods."""
+
+from base64 import b64encode
+from typing import Any
+
+import pytest
+
+from client.builder import Provision
+from client.epcis.facts import hidden_serial
+from gateway.hl7v2.message import parse
+from ledger.schema.quality import RecallAcknowledge
+from testnet.goods import names
+from tests.gateway.epcis.http.market import PACK, PRODUCT, B, Market, commissioning
+from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
+from tests.gateway.http.harness import patient, transaction
+from tests.gateway.http.helpers import erase
+
+LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
+CASE = f"1{PRODUCT[1:13]}{(int(PRODUCT[13]) - 3) % 10}"
+SUBJECT, FIRST, SECOND = (
+    {"reference": f"urn:uuid:00000000-0000-4000-8000-{number:012}"} for number in range(3)
+)
+GS1 = "https://www.gs1.org/gtin"
+RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+
+
+def coded(gtin: str) -> Any:
+    return {"coding": [{"system": GS1, "code": gtin}]} if gtin else {"text": "Medicine"}
+
+
+def shot(lot: str, gtin: str = "", **more: Any) -> Any:
+    fixed = {"resourceType": "Immunization", "status": "completed", "occurrenceString": "May"}
+    return fixed | {"patient": SUBJECT, "vaccineCode": coded(gtin), "lotNumber": lot} | more
+
+
+def device(**more: Any) -> Any:
+    return {"resourceType": "Device", "patient": SUBJECT, **more}
+
+
+def implant(barcode: str, **more: Any) -> Any:
+    return device(udiCarrier=[{"carrierHRF": barcode}], **more)
+
+
+def use(kind: str, **more: Any) -> Any:
+    return {"resourceType": kind, "status": "completed", "subject": SUBJECT, **more}
+
+
+def given(drug: Any, **more: Any) -> Any:
+    more |= {"medicationReference": drug, "effectiveDateTime": "2023"}
+    return use("MedicationAdministration", **more)
+
+
+DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
+MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
+SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
+NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
+NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
+
+# Each row has the cautions in a recall of the lot, the product and the pack. None is not listed.
+CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
+    "Vaccine": ([shot("l1", PRODUCT[1:])], "", "", NO_SERIAL),
+    "Restricted": ([shot("L1", PRODUCT, meta={"security": [RESTRICTED]})], "", "", NO_SERIAL),
+    "Case": ([shot("L1", CASE)], "", "", NO_SERIAL),
+    "Uncoded": ([shot("L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Mistyped": ([shot("L1", "1" * 14)], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Competitor": ([shot("L1", OTHER)], None, None, None),
+    "Longer": ([shot("L10", PRODUCT)], None, "", None),
+    "Declined": ([shot("L1", PRODUCT, status="not-done")], None, None, None),
+    "Printed": ([implant(f"(01){PRODUCT}(10)L1(21){SERIAL}")], "", "", ""),
+    "Scanned": ([device(udiCarrier=[{"carrierAIDC": SCANNED}])], "", "", ""),
+    "Sibling": ([implant(f"(01){PRODUCT}(10)L1(21)OTHER")], "", "", None),
+    "Serialized": ([implant(f"https://id.gs1.org/{PACK}")], "", "", ""),
+    "Serial": ([device(serialNumber=SERIAL)], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
+    "Model": ([device(udiCarrier=[{"deviceIdentifier": PRODUCT}])], NO_LOT, "", NO_SERIAL),
+    "Garbled": ([implant(f"(01){PRODUCT}(17)999999(10)L1")], NO_LOT, "", NO_SERIAL),
+    "Hibcc": ([implant("+H123/$$7L1", lotNumber="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Contained": ([given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])], "", "", NO_SERIAL),
+    "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
+    "Withdrawn": ([DRUG, given(FIRST, status="entered-in-error")], None, None, None),
+    "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
+}
+
+
+async def write(market: Market, family: str, *resources: Any) -> bytes:
+    reply = await market.harness.b.post("", transaction(patient(family), *resources))
+    assert reply.status == 200, reply.body
+    location = reply.document["entry"][0]["response"]["location"]
+    return bytes.fromhex(location.partition("Patient/")[2][:32])
+
+
+async def listed(market: Market, recall: str, **request: Any) -> tuple[dict[str, Any], int]:
+    """Returns the records of each family name, and the number of records that were not read."""
+    url = f"{market.harness.b.runner.url}/v1/recalls/{recall}/records"
+    found, unread, query = {}, 0, {"limit": "7"}
+    while True:
+        reply = await market.b.get(url, params=query, **request)
+        assert reply.status == 200, reply.body
+        for each in reply.document["items"]:
+            assert (family := each["name"].split()[-1]) not in found
+            found[family] = each["records"]
+        unread += reply.document["unread"]
+        if reply.document["next"] is None:
+            return found, unread
+        query["after"] = reply.document["next"]
+
+
+async def recalled_lot(market: Market) -> str:
+    await market.register(PRODUCT)
+    return await market.recall(LOT)
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+async def test_finds_goods_wherever_a_record_names_them(market: Market, is_hidden: bool) -> None:
+    pack = PACK
+    if is_hidden:
+        await market.share(secret := await market.hide(), B)
+        pack = PACK.replace(SERIAL, hidden_serial(secret, PRODUCT, SERIAL))
+    else:
+        await market.register(PRODUCT)
+    await market.a.captured(commissioning())
+    for family, (resources, *_) in CHARTS.items():
+        await write(market, family, *resources)
+    for column, scope in enumerate((LOT, f"01/{PRODUCT}", pack), 1):
+        found, unread = await listed(market, await market.recall(scope))
+        cautions = {family: " ".join(record["cautions"]) for family, (record,) in found.items()}
+        assert cautions == {
+            name: it[column] for name, it in CHARTS.items() if it[column] is not None
+        }
+        assert unread == 0
+
+
+async def test_follows_references_to_shared_drugs_and_devices(market: Market) -> None:
+    hospital, shared = market.harness.b, []
+    for each in (DRUG, {"resourceType": "Device", "lotNumber": "L1", "serialNumber": "S"}):
+        public = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
+        reply = await hospital.post(f"/{each['resourceType']}", each | public)
+        assert reply.status == 201, reply.body
+        shared.append({"reference": f"{each['resourceType']}/{reply.document['id']}"})
+    drug, pump = shared
+    uses = {
+        "medication.lot=l1": given(drug),
+        f"medication.gtin={PRODUCT}": use("MedicationDispense", medicationReference=drug),
+        f"medication.lot={PRODUCT}|L1": use("MedicationStatement", medicationReference=drug),
+        "device.lot=|L1": use("Procedure", focalDevice=[{"manipulated": pump}]),
+        "device.serial=S": use("DeviceUseStatement", device=pump),
+        "lot=L1": shot("L1"),
+    }
+    await write(
+        market, "Ordered", use("MedicationRequest", medicationReference=drug, intent="plan")
+    )
+    for query, each in uses.items():
+        await write(market, kind := each["resourceType"], each)
+        assert (await hospital.get(f"/{kind}?{query}")).document["total"] == 1
+        assert (await hospital.get(f"/{kind}?{query}0")).document["total"] == 0
+    found, _ = await listed(market, await recalled_lot(market))
+    assert set(found) == {each["resourceType"] for each in uses.values()}
+
+
+async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market) -> None:
+    def vaccination(person: str, *lots: str) -> bytes:
+        doses = (f"RXA|0|1|20230201||03^^CVX{'|' * 10}{each}" for each in lots)
+        return message("VXU^V04", 1, person, *doses)
+
+    result = ("OBR|1||7|PANEL", f"OBX|1|ST|74711-3^^LN||(01){PRODUCT}(10)L1||||||F")
+    for data in (
+        vaccination(pid("1"), "L1"),
+        vaccination(pid("2"), "DILUENT~L1"),
+        vaccination(pid("3", "Bell^Bo"), "L2"),
+        vaccination(pid("5", "Dunn^Di"), "L1", "L2"),
+        message("ORU^R01", 1, pid("4", "Cole^Cy"), *result),
+        merge(2, pid("1"), "2"),
+    ):
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, await recalled_lot(market))
+    assert {name: len(each) for name, each in found.items()} == {"Ames": 2, "Cole": 1, "Dunn": 1}
+
+
+async def test_reads_are_logged_and_unread_records_are_counted(market: Market) -> None:
+    harness, recall = market.harness, await recalled_lot(market)
+    ames, bell = [await write(market, each, shot("L1")) for each in ("Ames", "Bell")]
+    spared = await write(market, "Cole", shot("L1", OTHER))
+    await harness.submit(
+        harness.b.staff["service"], RecallAcknowledge(bytes.fromhex(recall), (), (), 2, 2)
+    )
+    harness.clock.now_s += 1
+    await write(market, "Dunn", shot("L1"))
+    found, _ = await listed(market, recall, who="clinician")
+    assert [name for name, (record,) in found.items() if record["is_new"]] == ["Dunn"]
+    assert harness.accesses(ames)
+    assert not harness.accesses(spared)
+
+    assert await listed(market, recall, scope="system/Patient.rs") == ({}, 3)
+    builder = harness.builder(harness.wallet(ames))
+    builder.grant_consent(ames, harness.b.staff["clinician"].principal, Provision("deny"))
+    await harness.finish(builder)
+    found, unread = await listed(market, recall, who="clinician")
+    assert (set(found), unread) == ({"Bell", "Dunn"}, 1)
+
+    harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
+    await erase(harness, bell)
+    harness.a, harness.b = harness.b, harness.a
+    assert set((await listed(market, recall))[0]) == {"Ames", "Dunn"}
+
+    url = f"{harness.b.runner.url}/v1/recalls/{recall}/records"
+    assert (await market.b.get(url, who="administrator")).status == 403
+    assert (await market.b.get(url.replace(recall, "0" * 32))).status == 404

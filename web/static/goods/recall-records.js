@@ -1,0 +1,48 @@
+/** Lists the patients who received recalled goods according to the organization's own records. */
+
+import { Table, html } from "../lib/ui.js";
+import { dateTime, t } from "../lib/i18n.js";
+/** @import {Session} from "../lib/session.js" */
+/** @typedef {{patients: any[], unread: number}} Recorded */
+
+/** Searches the records, which logs a read of each. @param {Session} session @param {string} id */
+export async function recordedPatients(session, id) {
+  /** @type {Recorded} */
+  const found = { patients: [], unread: 0 };
+  let query = "";
+  do {
+    const page = await session.get(`/v1/recalls/${id}/records${query}`);
+    found.patients.push(...page.items);
+    found.unread += page.unread;
+    query = page.next ? `?after=${encodeURIComponent(page.next)}` : "";
+  } while (query);
+  return found;
+}
+
+/** @param {any} person @param {any} record */
+function row({ name, numbers, patient }, record) {
+  const notes = [...record.cautions, ...(record.is_new ? ["new"] : [])];
+  return [
+    html`<strong>${[name, ...numbers].filter(Boolean).join(", ") || patient}</strong>
+      ${notes.map((each) => html`<div>${t(`goods.patients.cautions.${each}`)}</div>`)}`,
+    dateTime(record.written_ms),
+    [record.gtin, record.lot, record.serial].filter(Boolean).join(", "),
+  ];
+}
+
+/** @param {Recorded} props */
+export function RecordedPatients({ patients, unread }) {
+  const rows = patients.flatMap((person) =>
+    person.records.map((/** @type {any} */ record) => row(person, record)),
+  );
+  const titles = [
+    t("goods.recall.columns.patient"),
+    t("goods.patients.written"),
+    t("goods.recall.columns.goods"),
+  ];
+  return html`
+    <p class="notice">${t("goods.patients.recorded", { count: patients.length })}</p>
+    ${unread > 0 && html`<p class="notice warning">${t("goods.patients.unread", { count: unread })}</p>`}
+    ${rows.length > 0 && html`<${Table} rows=${rows} titles=${titles} />`}
+  `;
+}
