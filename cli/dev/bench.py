@@ -43,6 +43,11 @@ from client.transport import Transport
     type=click.IntRange(10**6, 10**12),
     help="Benchmark only the state tree, on a scale model with this many entries.",
 )
+@click.option(
+    "--recall-among",
+    type=click.IntRange(1_000, 5_000_000),
+    help="Benchmark only the search for a recall's patients among this many patients.",
+)
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option(
     "--bundle",
@@ -65,34 +70,33 @@ def bench(  # noqa: PLR0913 - one parameter per option
     items_to: int | None,
     resources_to: int | None,
     entries_to: int | None,
+    recall_among: int | None,
     startup: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
     from testnet.bench.main import measure, network_startup  # noqa: PLC0415 - help must be instant
     from testnet.bench.plots import write_plots  # noqa: PLC0415
+    from testnet.bench.recall import measure_recall  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    if startup:
-        if grow_to or items_to or resources_to or entries_to or bundles or plots:
-            raise click.UsageError("--startup cannot be combined with another benchmark")
+    chosen = startup, recall_among, entries_to, resources_to, grow_to or items_to or bundles
+    if sum(map(bool, chosen)) > 1 or (plots and (startup or recall_among or entries_to)):
+        raise click.UsageError("these options select different benchmarks, and cannot be combined")
+    if recall_among is not None:
+        report = {"figures": [it.document() for it in measure_recall(recall_among, print_progress)]}
+    elif startup:
         report = {"figures": [network_startup(print_progress).document()]}
     elif entries_to is not None:
-        if grow_to or items_to or resources_to or bundles or plots:
-            raise click.UsageError("--entries-to cannot be combined with another benchmark")
         report = measure_state_tree(entries_to)
-    elif resources_to is None:
+    elif resources_to is not None:
+        report = measure_resources(resources_to, print_progress)
+    else:
         varied = [each.read_bytes() for each in bundles]
         report = asyncio.run(
             measure(scale, grow_to, items_to, varied, _import_folder, print_progress)
-        )
-    elif grow_to is None and items_to is None and not bundles:
-        report = measure_resources(resources_to, print_progress)
-    else:
-        raise click.UsageError(
-            "--resources-to cannot be combined with --grow-to, --items-to or --bundle"
         )
     rows = [
         (

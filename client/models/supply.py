@@ -426,8 +426,6 @@ class SupplyAlerts(AboutGoods, frozen=True):
     next: Height | None
     next_alerts: str | None
 
-    cut: bool
-
 
 RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
 

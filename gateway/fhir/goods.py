@@ -17,16 +17,6 @@ from gateway.fhir.names import Resource
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
 
-DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
-USING_TYPES: Final = DRUG_TYPES | {
-    *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
-    *("ExplanationOfBenefit", "MedicationAdministration", "MedicationDispense"),
-    *("MedicationStatement", "Procedure", "SupplyDelivery"),
-}
-"""The types whose reference to a drug or device means that it was used, and not merely ordered."""
-GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Immunization", "Observation"}
-"""The types in which goods are indexed."""
-
 _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )

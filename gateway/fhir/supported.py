@@ -98,6 +98,16 @@ LASTING_TYPES: Final = frozenset(
 """Types that `$everything` returns regardless of its date range, because their date records when an
 ongoing fact was noted, rather than when care took place."""
 
+DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
+USING_TYPES: Final = DRUG_TYPES | {
+    *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
+    *("ExplanationOfBenefit", "MedicationAdministration", "MedicationDispense"),
+    *("MedicationStatement", "Procedure", "SupplyDelivery"),
+}
+"""The types whose reference to a drug or device means that it was used, and not merely ordered."""
+GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Immunization", "Observation"}
+"""The types in which goods are indexed."""
+
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)
 
 

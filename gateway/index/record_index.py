@@ -28,7 +28,6 @@ from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
-from gateway.fhir.goods import GOODS_TYPES
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.names import source_of
@@ -39,6 +38,7 @@ from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
 from gateway.fhir.search.parameters import parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
+from gateway.fhir.supported import GOODS_TYPES
 from gateway.index import visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View

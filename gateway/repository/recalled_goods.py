@@ -4,19 +4,25 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import cache
-from string import digits
 from urllib.parse import unquote
 
 from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
-from client.epcis.keys import check_digit, from_elements
+from client.epcis.keys import from_elements
 from client.models.supply import RecordCaution
 from gateway.fhir.goods import Goods
 from gateway.fhir.search.parameters import WITHOUT_GTIN, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
 from ledger.state import DecodedState
-from ledger.supply.naming import gtin_of, is_lot, is_product, is_same_trade_item, product_name
+from ledger.supply.naming import (
+    gtin_of,
+    is_lot,
+    is_product,
+    is_same_trade_item,
+    packaging_levels,
+    product_name,
+)
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.recalled import covered
 
@@ -61,9 +67,9 @@ class RecalledGoods:
         yield WITHOUT_GTIN, "true"
         for gtin, part in self._parts.items():
             yield from (("lot", each) for each in part.lots | part.item_lots)
-            for stem in (indicator + gtin[1:13] for indicator in digits):
-                name = "gtin" if part.is_whole or part.items else WITHOUT_LOT
-                yield name, stem + check_digit(stem)
+            name = "gtin" if part.is_whole or part.items else WITHOUT_LOT
+            for each in packaging_levels(product_name(gtin)):
+                yield name, each.removeprefix("01/")
 
     def matches(self, goods: Goods) -> Iterator[Cautions]:
         """Yields what is uncertain for each recalled product that `goods` may belong to."""

@@ -12,9 +12,10 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.models.supply import AffectedPatient, AffectedPatients, AffectedRecord
-from gateway.fhir.goods import DRUG_TYPES, USING_TYPES, Goods
+from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
+from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.record_index import RecordIndex
 from gateway.records.reading import Opened
 from gateway.repository.context import Context

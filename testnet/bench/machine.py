@@ -79,10 +79,10 @@ def cores() -> int:
     return len(os.sched_getaffinity(0))
 
 
-def resident_mb(pid: int) -> float:
+def resident_mb(pid: int, *, peak: bool = False) -> float:
     with open(f"/proc/{pid}/status", encoding="ascii") as status:  # noqa: PTH123 - not a real file
         for line in status:
-            if line.startswith("VmRSS:"):
+            if line.startswith("VmHWM:" if peak else "VmRSS:"):
                 return int(line.split()[1]) * 1_024 / 1e6
     raise AssertionError("the process status has no resident memory size")
 

@@ -15,6 +15,7 @@ from testnet.bench.machine import VerificationMeter, resident_mb
 from testnet.bench.main import Figure
 from testnet.bench.measures import WAIT_S, load
 from testnet.bench.supply import MANUFACTURER, Goods
+from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
 from testnet.local import LocalNetwork
 from testnet.network import await_agreement, operating
@@ -39,7 +40,7 @@ def measure_recall(patients: int, progress: Callable[[str], None]) -> list[Figur
         def run(user: str, *arguments: object) -> Any:
             return json.loads(network.run("supply", "recall", *arguments, "--json", user=user))
 
-        recall = run(f"{MANUFACTURER}-administrator", "open", lot, "--class", "I")["recall"]
+        recall = run(f"{MANUFACTURER}{ADMINISTRATOR}", "open", lot, "--class", "I")["recall"]
 
         def timed(source: str, recorded: int) -> Figure:
             network.wait_for_agreement()
@@ -79,7 +80,7 @@ async def _dispense(testnet: Testnet, recipients: list[str]) -> str:
         (_HOSPITAL, sent | events.receiving(_HOSPITAL, [], now_ms)),
     ):
         await goods.commit(member, goods.capture(member, event).sign(now_ms + VALID_MS))
-        await await_agreement(testnet)
+        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
     dose = events.dispensing(_HOSPITAL, [], now_ms)
     dose["quantityList"] = [{"epcClass": names.link(lot), "quantity": 1}]
     signed = []

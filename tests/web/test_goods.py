@@ -468,6 +468,21 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     expect(manufacturer.locator(".answer")).to_contain_text("the goods stay blocked")
     click(page, "Send our answer")
     expect(page.get_by_role("alert")).to_contain_text("This recall has been closed")
+    find_a_recorded_patient(page, consortium)
+
+
+def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
+    person = {"resourceType": "Patient", "id": "p", "name": [{"family": "Unscanned"}]}
+    device = {"resourceType": "Device", "patient": {"reference": "Patient/p"}, "lotNumber": "VIAL7"}
+    file = consortium.path / "unscanned.ndjson"
+    file.write_text(f"{json.dumps(person)}\n{json.dumps(device | {'id': 'd'})}\n")
+    consortium.do("hospital-a", "fhir", "import", file, "--source", "theater")
+    click(page, "Search our medical records")
+    expect(page.get_by_role("row", name="Unscanned")).to_contain_text("New since our answer")
+    expect(page.get_by_label("Patients found")).to_have_value("4")
+    recall = re.findall("[0-9a-f]{32}", page.url)[-1]
+    found = consortium.do("hospital-a", "supply", "recall", "patients", recall)
+    assert ([each["name"] for each in found["recorded"]], found["gaps"]) == (["Unscanned"], [])
 
 
 class Day:

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value, compact
-from gateway.fhir.goods import GOODS_TYPES, Goods, goods_in
+from gateway.fhir.goods import Goods, goods_in
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -43,7 +43,7 @@ from gateway.fhir.search.ranges import (
 )
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
-from gateway.fhir.supported import TRAILS
+from gateway.fhir.supported import GOODS_TYPES, TRAILS
 from ledger.ids import owner_of
 
 _T = TypeVar("_T")

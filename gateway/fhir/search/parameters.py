@@ -9,10 +9,10 @@ import json
 from collections.abc import Mapping
 from typing import Final
 
-from gateway.fhir.goods import GOODS_TYPES
 from gateway.fhir.r4 import R4, Path
 from gateway.fhir.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
+from gateway.fhir.supported import GOODS_TYPES
 
 ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
@@ -27,8 +27,11 @@ WITHOUT_LOT: Final = "gtin$without-lot"
 WITHOUT_GTIN: Final = "serial$without-gtin"
 """The name under which the code `true` is indexed for a serial number of an unknown product."""
 _DEVICE_PATHS: Final = (Path(("focalDevice", "manipulated")), Path(("usedReference",)))
+_STATUS: Final = Parameter("status", "token", (Path(("status",)),))
 _ADDED: Final = dict.fromkeys(GOODS_TYPES, GOODS) | {
-    "Procedure": (*GOODS, Parameter("device", "reference", _DEVICE_PATHS, ("Device",)))
+    "ChargeItem": (*GOODS, _STATUS),
+    "DeviceUseStatement": (*GOODS, _STATUS),
+    "Procedure": (*GOODS, Parameter("device", "reference", _DEVICE_PATHS, ("Device",))),
 }
 _TABLE: Final = {
     name: {each.name: each for each in (*R4.common, *defined.parameters, *_ADDED.get(name, ()))}

@@ -3,58 +3,78 @@
  * which the organization's own gateway matches against a list of names.
  */
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Samples } from "../lib/samples.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
+import { RecordedPatients, recordedPatients } from "./recall-records.js";
 import { conditionText, goodsName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
+/** @import {Recorded} from "./recall-records.js" */
 
 /** The maximum number of names per request, as in `gateway/http/recalls.py`. */
-const CANDIDATES_MAX = 5000;
+const CANDIDATES_MAX = 100_000;
 
-/** @param {{session: Session, id: string, count: number, onFound: (patients: number) => void}} props */
-export function Patients({ session, id, count, onFound }) {
+/** @param {{session: Session, id: string, count: number, cut: boolean, onFound: (patients: number) => void}} props */
+export function Patients({ session, id, count, cut, onFound }) {
   const [matches, setMatches] = useState(/** @type {any[] | null} */ (null));
+  const [recorded, setRecorded] = useState(/** @type {Recorded | null} */ (null));
   const { kind, organization } = session.wallet;
   // Another member's node would deny the search, but only after receiving the names.
   const maySearch =
     organization === session.network.member && ["clinician", "service"].includes(kind);
 
+  const hasDispensed = count > 0 || cut;
+
+  useEffect(() => {
+    if (matches || recorded) onFound(patientsIn(matches ?? [], recorded?.patients));
+  }, [matches, recorded]);
+
   /** @param {{names: string}} values */
-  async function search({ names }) {
-    const found = await matchesOf(session, id, names);
-    setMatches(found);
-    onFound(patientsIn(found));
-  }
+  const search = async ({ names }) => setMatches(await matchesOf(session, id, names));
+  const searchRecords = async () => setRecorded(await recordedPatients(session, id));
 
   return html`
     <h2>${t("goods.patients.title")}</h2>
-    <p>${t("goods.patients.given", { count })}</p>
+    ${hasDispensed && html`<p>${t("goods.patients.given", { count })}</p>`}
     ${
-      maySearch
-        ? html`<${Form} submit=${t("goods.patients.search")} action=${search}>
-            <${Field}
-              type="textarea"
-              name="names"
-              rows="4"
-              required
-              autocomplete="off"
-              spellcheck=${false}
-              label=${t("goods.patients.names")}
-              hint=${t("goods.patients.hint")}
-            />
-            <${Samples} kind="recipients" name="names" />
-          <//>`
-        : html`<p>${t("goods.patients.not_permitted")}</p>`
+      maySearch &&
+      hasDispensed &&
+      html`<${Form} submit=${t("goods.patients.search")} action=${search}>
+        <${Field}
+          type="textarea"
+          name="names"
+          rows="4"
+          required
+          autocomplete="off"
+          spellcheck=${false}
+          label=${t("goods.patients.names")}
+          hint=${t("goods.patients.hint")}
+        />
+        <${Samples} kind="recipients" name="names" />
+      <//>`
     }
     <div aria-live="polite">${matches && html`<${Matches} matches=${matches} />`}</div>
+    <p>${t("goods.patients.records_hint")}</p>
+    ${
+      maySearch
+        ? html`<${Form} submit=${t("goods.patients.search_records")} action=${searchRecords} />`
+        : html`<p>${t("goods.patients.not_permitted")}</p>`
+    }
+    <div aria-live="polite">${recorded && html`<${RecordedPatients} ...${recorded} />`}</div>
   `;
 }
 
-/** @param {any[]} matches */
-const patientsIn = (matches) => new Set(matches.flatMap((each) => each.patient ?? [])).size;
+/**
+ * Counts the patients in both lists. A dispensing can name a recorded patient by their number.
+ * @param {any[]} matches @param {any[]} recorded
+ */
+function patientsIn(matches, recorded = []) {
+  const aliases = new Set(recorded.flatMap((each) => [each.patient, ...each.numbers]));
+  const names = matches.flatMap((each) => each.patient ?? []);
+  return recorded.length + new Set(names.filter((each) => !aliases.has(each))).size;
+}
 
 /**
  * Returns every dispensing, with its patient if one of the lines of `text` matches.

@@ -74,7 +74,11 @@ function Parts({ session, found, reload }) {
       session=${session}
       lots=${own || cut ? [...scope, ...outcomes.map((each) => each.id)] : []}
     />
-    ${(own?.dispensings > 0 || cut) && html`<${Patients} session=${session} id=${id} count=${own?.dispensings ?? 0} onFound=${setIdentified} />`}
+    <${Patients}
+      ...${{ session, id, cut }}
+      count=${own?.dispensings ?? 0}
+      onFound=${setIdentified}
+    />
     ${isOpen && html`<${Acknowledge} ...${{ session, id, own, identified, reload }} />`}
     ${(isOpen || (recall.lifted && recall.unreleased > 0)) && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, recall, reload }} />`}
   `;

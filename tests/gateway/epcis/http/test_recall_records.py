@@ -96,7 +96,8 @@ async def listed(market: Market, recall: str, **request: Any) -> tuple[dict[str,
         reply = await market.b.get(url, params=query, **request)
         assert reply.status == 200, reply.body
         for each in reply.document["items"]:
-            assert (family := each["name"].split()[-1]) not in found
+            family = each["name"].split()[-1]
+            assert family not in found
             found[family] = each["records"]
         unread += reply.document["unread"]
         if reply.document["next"] is None:
@@ -150,8 +151,9 @@ async def test_follows_references_to_shared_drugs_and_devices(market: Market) ->
     )
     for query, each in uses.items():
         await write(market, kind := each["resourceType"], each)
-        assert (await hospital.get(f"/{kind}?{query}")).document["total"] == 1
-        assert (await hospital.get(f"/{kind}?{query}0")).document["total"] == 0
+        reply = await hospital.get(f"/{kind}?{query}", who="service")
+        assert reply.document.get("total") == 1, reply.body
+        assert (await hospital.get(f"/{kind}?{query}0", who="service")).document["total"] == 0
     found, _ = await listed(market, await recalled_lot(market))
     assert set(found) == {each["resourceType"] for each in uses.values()}
 
