@@ -117,7 +117,6 @@ PARTY: Final = Endpoint("/v1/parties/{gln}", supply.LocationOwner)
 SHIPMENTS: Final = Listing("/v1/shipments", supply.Shipment, GoodsPage)
 RECALLS: Final = Listing("/v1/recalls", listed("recall", RecallEntry, SupplyId), GoodsPage)
 RECALL: Final = Endpoint("/v1/recalls/{id}", supply.RecallDetails)
-RECALL_RECORDS: Final = Endpoint("/v1/recalls/{id}/records", supply.AffectedPatients)
 DISPENSINGS: Final = Listing("/v1/recalls/{id}/dispensings", supply.Dispensing, GoodsPage)
 VERIFICATIONS: Final = Listing(
     "/v1/verifications", listed("verification", VerificationEntry, SupplyId), GoodsPage

@@ -30,6 +30,7 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.models.supply import Dispensing
 from client.reading import RecordReader
+from client.recall_records import RECALL_RECORDS
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from node.operator.errors import InvalidArgument, MalformedFile
@@ -100,7 +101,7 @@ async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any
     """Returns the patients whose records name recalled goods, and why any may be missing."""
     found, unread, gaps = [], 0, []
     try:
-        async for page in session.api.pages(endpoints.RECALL_RECORDS, "after", recall):
+        async for page in session.api.pages(RECALL_RECORDS, "after", recall):
             found += [to_document(each) for each in page.items]
             unread += page.unread
     except ApiError as error:  # The patients of the dispensing events must still be listed.

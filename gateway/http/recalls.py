@@ -8,12 +8,12 @@ from msgspec import Meta
 
 from chain.document import from_document
 from chain.errors import InvalidMessage
-from client import endpoints
 from client.crypto.note import open_note
 from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
 from client.models.paging import GoodsPage, Page
-from client.models.supply import AffectedPatients, Dispensing
+from client.models.supply import Dispensing
+from client.recall_records import RECALL_RECORDS, AffectedPatients
 from client.redacted import Redacted
 from gateway.http.app_keys import CHAIN, RESOURCES, SUPPLY
 from gateway.http.records import NoteDocument
@@ -106,7 +106,7 @@ async def find_recall_patients(call: Call) -> web.Response:
 
 
 @RECALL_ROUTES.get(
-    endpoints.RECALL_RECORDS,
+    RECALL_RECORDS,
     fhir("rs", "Patient"),
     RECALL_ID,
     named("after", matching("[0-9a-f]{64}"), "the `next` value of the previous page"),

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
-from client.models.supply import RecordCaution
+from client.recall_records import RecordCaution
 from gateway.fhir.goods import Goods
 from gateway.fhir.search.parameters import WITHOUT_GTIN, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code

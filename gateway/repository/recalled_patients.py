@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
-from client.models.supply import AffectedPatient, AffectedPatients, AffectedRecord
+from client.recall_records import AffectedPatient, AffectedPatients, AffectedRecord
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
@@ -131,7 +131,8 @@ def _row(
         is_new = acknowledged_ms is not None and written_ms >= acknowledged_ms
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
-    patient = resource_of(opened[person.patient]) if person.patient in opened else {}
+    stored = opened.get(person.patient) if person.patient else None
+    patient = resource_of(stored) if stored else {}
     numbers = (str(it["value"]) for _, it in objects_at(patient, ("identifier",)) if "value" in it)
     return AffectedPatient(person.pseudonym, _name(patient), tuple(numbers), tuple(records))
 

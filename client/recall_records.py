@@ -1,0 +1,45 @@
+"""The endpoint that finds a recall's patients in medical records. Only a gateway serves it."""
+
+from typing import Final, Literal
+
+from chain.types import Milliseconds, PrincipalId, Unsigned
+from client.endpoints import Endpoint
+from client.redacted import Redacted
+
+RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
+
+
+class AffectedRecord(Redacted, frozen=True):
+    """A FHIR resource that names recalled goods, itself or through a reference. `gtin`, `lot` and
+    `serial` are empty if they are not stated. With `cautions`, the patient is only possibly
+    affected. `is_new` means that it was written after the organization's latest acknowledgment."""
+
+    reference: str
+    gtin: str
+    lot: str
+    serial: str
+    cautions: tuple[RecordCaution, ...]
+    written_ms: Milliseconds
+    is_new: bool
+
+
+class AffectedPatient(Redacted, frozen=True):
+    """A patient whose `records` name recalled goods. `name` and the patient `numbers` are empty
+    unless the organization has a Patient resource that the caller may read."""
+
+    patient: PrincipalId
+    name: str
+    numbers: tuple[str, ...]
+    records: tuple[AffectedRecord, ...]
+
+
+class AffectedPatients(Redacted, frozen=True):
+    """One page of affected patients. `unread` counts the matching records that are missing from
+    it, because they are denied to the caller or cannot be read now."""
+
+    items: tuple[AffectedPatient, ...]
+    unread: Unsigned
+    next: str | None
+
+
+RECALL_RECORDS: Final = Endpoint("/v1/recalls/{id}/records", AffectedPatients)
