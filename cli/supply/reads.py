@@ -264,6 +264,8 @@ def _holder_cells(each: dict[str, Any]) -> tuple[str, ...]:
     amount = format_amount(each["amount"])
     if each["held"]:
         amount += f", {format_amount(each['held'])} held"
+    if each["unverified"]:
+        amount += f", {format_amount(each['unverified'])} unverified"
     return who or each["organization"], each["outcome"], str(each["pieces"]), amount
 
 

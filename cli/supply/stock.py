@@ -3,10 +3,8 @@
 import csv
 import datetime as dt
 import io
-import itertools
 from collections.abc import Sequence
 from typing import Any, Final, get_args
-from uuid import NAMESPACE_URL, uuid5
 
 import click
 import msgspec
@@ -18,23 +16,18 @@ from cli.session import Session, member_command
 from cli.supply.capture import capture_file, default_options
 from cli.supply.formatting import as_class, as_totals, print_goods, print_named
 from client import endpoints
-from client.epcis.capture import EVENT_EXISTS
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.usage import PIECE
-from node.operator.errors import InvalidArgument, TransactionRejected
+from node.operator.errors import InvalidArgument
 
 _FIGURES: Final = (
     *("name", "unit", "usable", "held", "on the way"),
     *("daily use", "days of supply", "will expire unused"),
 )
 _LOTS: Final = ("lot", "name", "unit", "expires", "in hand", "usable", "will expire unused")
-_FOUND_AGAIN: Final = ("decommissioned", "dispensed", "exported")
-"""If a member counts more of a lot than the ledger shows, the surplus must come from goods that the
-member reported earlier with one of these statuses."""
 
 
 def _number(value: float | None) -> str:
@@ -117,84 +110,45 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     """Correct your stock of a lot to the QUANTITY that you counted, such as 93 or '12.5 KGM'.
 
     Count all that you have of the lot, including packed and blocked goods. If you count less than
-    the ledger shows, the difference is written off. If you count more, the difference returns to
-    your stock from what you earlier wrote off, dispensed or shipped out of the consortium.
+    the ledger shows, the difference is written off. If you count more, the surplus is recorded as
+    unverified: you can use it, but not ship it.
     """
-    member, options = session.wallet.organization, await default_options(session)
-    done: dict[str, Any] = {"transaction": None, "height": None}
-    # A lot's corrections are numbered, so the ledger accepts only one of two that are based on the
-    # same stock, such as a count that timed out and its repeat.
-    numbers = itertools.count()
-    while True:
-        found = await session.api.lot(lot)
-        event, difference = _correction(found, member, *quantity)
-        if event is None:
-            break
-        event["eventID"] = uuid5(NAMESPACE_URL, f"count {member} {found.id} {next(numbers)}").urn
-        try:
-            done = await capture_file(session, msgspec.json.encode(event), options)
-            break
-        except TransactionRejected as error:
-            if error.code != EVENT_EXISTS:
-                raise
-    text = "the count agrees with the ledger"
-    if difference:
-        change = "wrote off {}" if difference < 0 else "took {} back into stock"
-        if not options.binding:
-            change = "only recorded a difference of {} (gateway.epcis_policy)"
-        text = f"{change.format(_number(abs(difference)))} at height {done['height']}"
-    result = {"lot": lot, "difference": difference, **done}
-    print_named(result, f"{lot}: {text}", dict(found.product_names))
-
-
-def _correction(
-    found: LotHolders, member: str | None, counted: int, unit: str
-) -> tuple[dict[str, Any] | None, float]:
-    """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity
-    (in millionths of `unit`), and the change in whole units, negative for a loss. `found` says how
-    much of the lot the ledger shows. The event is None if no correction is needed."""
-    lot = found.id
-    if found.lot is None or found.lot.amount is None:
-        raise InvalidArgument(
-            f"cannot count {lot}: it is not a lot, or its packs have serial numbers",
-            why="a counted quantity does not say which lot or which pack is missing",
-            fix="name the lot, or capture a decommissioning event for each missing pack",
-        )
-    if counted and unit != found.lot.unit:
-        raise InvalidArgument(f"invalid QUANTITY: {lot} is counted in {found.lot.unit or 'packs'}")
-    own = [each for each in found.holders if each.organization == member]
-    amounts = {each.outcome: millionths(each.amount) for each in own if each.amount}
-    packs = sum(each.pieces for each in own if each.outcome == "in hand" and not found.lot.unit)
-    difference = counted - amounts.get("in hand", 0) - packs * PIECE
-    if difference > sum(amounts.get(each, 0) for each in _FOUND_AGAIN):
-        raise InvalidArgument(
-            f"you counted more of {lot} than the ledger can account for",
-            why="a count can restore only goods that you wrote off, dispensed or exported",
-            fix="receive open deliveries first, and bring in the rest with supply capture --intake",
-        )
-    packed = sum(millionths(it.packed) for it in own if it.outcome == "in hand" and it.packed)
-    if counted < packed + packs * PIECE:
-        raise InvalidArgument(
-            f"you counted less of {lot} than the ledger has in containers or by serial number",
-            why="a count does not say which container or pack the goods are missing from",
-            fix="unpack the containers that were opened, or decommission the missing packs",
-        )
-    if not difference:
-        return None, 0
-    amount = {"epcClass": f"https://id.gs1.org/{lot}", "quantity": abs(difference) / PIECE}
-    event: dict[str, Any] = {
+    (counted, unit), options = quantity, await default_options(session)
+    before = await session.api.lot(lot)
+    if before.lot is None:
+        raise InvalidArgument(f"cannot count {lot}: it is not a lot", fix="name the lot")
+    if counted and unit != (before.lot.unit or ""):
+        raise InvalidArgument(f"invalid QUANTITY: {lot} is counted in {before.lot.unit or 'packs'}")
+    goods: dict[str, Any] = {"epcClass": f"https://id.gs1.org/{before.id}"}
+    if counted:
+        goods |= {"quantity": counted / PIECE} | ({"uom": unit} if unit else {})
+    event = {
         "@context": ["https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"],
         "type": "ObjectEvent",
         "eventTime": dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"),
         "eventTimeZoneOffset": "+00:00",
-        "quantityList": [amount | ({"uom": found.lot.unit} if found.lot.unit else {})],
+        "action": "OBSERVE" if counted else "DELETE",
+        "bizStep": "stock_taking",
+        "disposition": "completeness_verified",
+        "quantityList": [goods],
     }
-    if difference < 0:
-        event |= {"action": "DELETE", "bizStep": "decommissioning", "disposition": "unknown"}
-    else:
-        event |= {"action": "OBSERVE", "bizStep": "receiving", "disposition": RETURNED}
-        event["persistentDisposition"] = {"set": [SURPLUS]}
-    return event, difference / PIECE
+    done = await capture_file(session, msgspec.json.encode(event), options)
+    difference = (counted - _in_hand(before, session.wallet.organization)) / PIECE
+    text = "the count agrees with the ledger"
+    if difference:
+        change = "wrote off {}" if difference < 0 else "added {} to the stock"
+        if not options.binding:
+            change = "only recorded a difference of {} (gateway.epcis_policy)"
+        text = f"{change.format(_number(abs(difference)))} at height {done['height']}"
+    result = {"lot": lot, "difference": difference, **done}
+    print_named(result, f"{lot}: {text}", dict(before.product_names))
+
+
+def _in_hand(found: LotHolders, member: str | None) -> int:
+    """Returns the member's stock of a lot, in millionths of the lot's unit."""
+    own = [it for it in found.holders if it.organization == member and it.outcome == "in hand"]
+    packs = 0 if found.lot and found.lot.unit else sum(each.pieces for each in own)
+    return packs * PIECE + sum(millionths(each.amount) for each in own if each.amount)
 
 
 @click.group()

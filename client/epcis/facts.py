@@ -21,7 +21,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from client.epcis.events import Action, Event, EventType, Quantity, SensorReport
+from client.epcis.events import Action, Event, EventType, Quantity, SensorReport, Typed
 from client.epcis.keys import Identifier, Kind
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from client.fhir_json import canonical
@@ -135,6 +135,9 @@ def capture_of(
         tag=tag,
         content=content,
     )
+    if action.step == "void_shipping":
+        shipper = or_default(lambda: _member_among(event.sources, parties), None)
+        action = replace(action, shipper=shipper)
     is_report = bool(action.readings) or verdict_of(action) == "hold"
     if binding and is_report and rule_of(action).who in {"custodian", "party"}:
         quantities = _or_unspecified(quantities)
@@ -389,12 +392,18 @@ def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
     """Returns the member to which `event` ships goods, or None if it ships nothing to a member.
     `parties` maps GLNs to members. Raises `InvalidMessage` if a shipment has no destination, or
     has different GLNs under one EPCIS destination type."""
+    if event.biz_step == "void_shipping":
+        return _member_among(event.destinations, parties)
     if event.biz_step != "shipping":
         return None
     if not event.destinations and event.action is not Action.DELETE:
         raise InvalidMessage("facts.receiver", "receiver", "a shipment needs a destination")
+    return _member_among(event.destinations, parties)
+
+
+def _member_among(listed: Sequence[Typed], parties: Mapping[str, str]) -> str | None:
     for kind in _RECEIVERS:
-        named = {each.id.gln for each in event.destinations if each.type == kind}
+        named = {each.id.gln for each in listed if each.type == kind}
         if len(named) > 1:
             raise InvalidMessage(
                 "facts.receiver", "receiver", "a shipment can have only one receiver"

@@ -32,6 +32,7 @@ from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.steps import DISPENSING_STEPS
+from ledger.supply.quality.holds import HOLD_CODES
 
 EVENT_LIST: Final = "/epcisBody/eventList"
 PLAN_BYTES_MAX: Final = 32 << 20
@@ -107,6 +108,7 @@ class PlannedEvent(Redacted, frozen=True):
     record: RecordId | None = None
     due_ms: Milliseconds | None = None
     place: str = ""
+    despite_hold: bool = False
     may_wait: bool = False
 
     @property
@@ -146,6 +148,7 @@ class PlannedEvent(Redacted, frozen=True):
             vouched=self.vouched,
             labels=self.labels,
             due_ms=self.due_ms,
+            despite_hold=self.despite_hold,
             may_wait=self.may_wait,
         )
 
@@ -207,7 +210,8 @@ def recordings(
     Goods that went to a patient, a product or a customer are gone even if the event is rejected, so
     a recall must still find them. For such an event, the result is two recordings, of which only
     one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
-    whose ID derives from the content.
+    whose ID derives from the content. For goods that were given under a quality hold, a binding
+    event that takes them out of stock is tried before both.
 
     If a report of temperatures or of unusable goods was rejected because of one item, its size or
     its date, the result starts with a binding observation. For other events, for intakes, and
@@ -240,6 +244,9 @@ def recordings(
     fallback = replace(
         recording, id=fallback_id, document=document, tags=event.fallback_tags or untagged
     )
+    if is_given and event.binding and code in HOLD_CODES:
+        # A hold cannot keep goods on the shelf that a patient already has.
+        return *observed, replace(recording, binding=True, despite_hold=True), recording, fallback
     return *observed, recording, fallback
 
 

@@ -222,7 +222,8 @@ class Holder(Record, frozen=True):
     The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
     up there (`outcome` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs,
     and `amount` measures the other goods. `held` is the part of `amount` that the organization has
-    flagged, for example as damaged, and `packed` is the part that is in containers.
+    flagged, for example as damaged, and `packed` is the part that is in containers. `unverified` is
+    the surplus that the organization's counts have added, including any that it has used since.
     """
 
     organization: MemberId
@@ -234,6 +235,7 @@ class Holder(Record, frozen=True):
     amount: Amount | None
     held: Amount | None
     packed: Amount | None
+    unverified: Amount | None
 
 
 class LotHolders(AboutGoods, frozen=True):

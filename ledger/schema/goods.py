@@ -126,7 +126,8 @@ class RegisterAssign(Record, frozen=True, tag="register.assign"):
 class LotAmend(Record, frozen=True, tag="lot.amend"):
     """Changes when a lot expires. Labels that show the earlier date still count as genuine.
 
-    Sender: an administrator or auditor of the manufacturer or of a regulator.
+    Sender: an administrator or auditor of the manufacturer or of a regulator, or of a member that
+    corrects the date in its own intake.
     """
 
     lot: LotName
@@ -182,6 +183,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
     A `heavy` event weighs more, and may therefore move more lots and search more containers.
+    `shipper` is the member whose shipment the event voids. `despite_hold` admits that goods on
+    quality hold were given to a patient, so that they leave the stock.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -213,6 +216,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     due_ms: Milliseconds | None = None
     may_wait: bool = False
     heavy: bool = False
+    shipper: MemberId | None = None
+    despite_hold: bool = False
 
     @property
     def declares_error(self) -> bool:
@@ -347,6 +352,8 @@ class LotEntry(Record, frozen=True):
     `packaging` is a count that shows whether the lot consists of cases for other products. It is
     the number of events in which the manufacturer filled such cases or, if the lot came only from
     outside the consortium, the number of such cases that arrived filled.
+
+    `has_own_dates` is true if intakes disagree about the expiry date (`custody.lot_for`).
     """
 
     gtin: Gtin | None
@@ -360,6 +367,7 @@ class LotEntry(Record, frozen=True):
     from_manufacturer: bool = False
     packaging: Unsigned = 0
     amendment: Amendment | None = None
+    has_own_dates: bool = False
 
     @property
     def is_packaging(self) -> bool:
@@ -522,12 +530,14 @@ class EmptiedEntry(Record, frozen=True):
 class HoldingEntry(Record, frozen=True):
     """The quantity of a lot at one location: `pieces` packs with serial numbers, and an `amount`
     without them. Of that amount, `packed` is in containers, and `held` is outside containers and
-    was reported by the custodian as being on quality hold."""
+    was reported by the custodian as being on quality hold. Of the `pieces`, `unnamed` are gone:
+    they were dispensed by lot, so the ledger cannot tell which they are."""
 
     pieces: Unsigned
     amount: Amount | None
     packed: Amount | None
     held: Amount | None
+    unnamed: Unsigned = 0
 
 
 class OutcomeEntry(Record, frozen=True):
@@ -553,7 +563,7 @@ class ShipmentEntry(Record, frozen=True):
     """A shipment, identified by the number of its shipping event.
 
     `open` lists the goods not yet received, and `items` counts the outermost items among them.
-    `received` lists the latest receiving events. `void` is true if the shipping member canceled the
+    `received` lists the latest receiving events. `void` is true if either member canceled the
     shipment of the goods that had not been received.
     """
 
@@ -602,6 +612,7 @@ class EventEntry(Record, frozen=True):
     before: Status | None
     content: EventContent
     holds_stock: bool = False
+    despite_hold: bool = False
     vouched: bool = False
     excursions: Annotated[tuple[Item, ...], Meta(max_length=EVENT_CONTAINERS_MAX)] = ()
 
@@ -710,6 +721,8 @@ EXPORT_RETURN: Final = Table(
 """Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has brought in from outside the consortium."""
+OWN_EXPIRY: Final = Table("own-expiry/", NumberEntry, terminated("class") + text("member"))
+"""When a member's goods of a lot from outside the consortium expire, if intakes disagree."""
 CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))
 """Open claims. A claim's ID is the hash of its event's content."""
 CLAIMED: Final = Table("claimed/", ClaimedEntry, terminated("member") + text("item or class"))

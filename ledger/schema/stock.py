@@ -9,6 +9,7 @@ from chain.types import MemberId, Milliseconds, Unsigned
 from ledger.schema.supply_fields import Amount, LotName, Status, Unit
 from ledger.schema.table import Table, terminated, text, uint64
 
+CARD_LINES_MAX: Final = 128
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
 
@@ -62,6 +63,42 @@ class MovementEntry(Record, frozen=True):
     changes: Annotated[tuple[Change, ...], Meta(max_length=32)]
 
 
+class CardLine(Record, frozen=True):
+    """What happened to a member's amount of a lot at one event time, in millionths of its unit.
+
+    `change` is the change in stock, of which `implied` arrived without a receiving event.
+    `counted` is the stock that a count found.
+    """
+
+    at_ms: Milliseconds
+    change: int = 0
+    dispensed: int = 0
+    administered: int = 0
+    implied: Unsigned = 0
+    counted: Unsigned | None = None
+
+
+class Balance(Record, frozen=True):
+    """A stock card's totals up to `at_ms`. Of the dispensed goods, `drawn` were administered and
+    `ward` were not. `counted_ms` is the time of the latest count."""
+
+    stock: int
+    ward: Unsigned
+    drawn: Unsigned
+    at_ms: Milliseconds
+    counted_ms: Milliseconds | None
+
+
+class CardEntry(Record, frozen=True):
+    """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
+    written off `lost`, and have added `unverified`, which nobody commissioned."""
+
+    opening: Balance
+    lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
+    lost: Unsigned
+    unverified: Unsigned
+
+
 class BlockedEntry(Record, frozen=True):
     """The part of a member's stock of a lot that is blocked by quality holds on items or
     containers.
@@ -77,13 +114,14 @@ class UnnamedEntry(Record, frozen=True):
     """The packs of a serialized lot that a member reported using without giving serial numbers.
 
     `counted` is how many of these packs are included in the member's usage. It can be less than
-    `dispensed` plus `administered`, because one pack can be reported as both. All three numbers are
-    in millionths of a pack.
+    `dispensed` plus `administered`, because one pack can be reported as both. `twice` counts the
+    packs that were reported as both by serial number. All are in millionths of a pack.
     """
 
     dispensed: Unsigned
     administered: Unsigned
     counted: Unsigned
+    twice: Unsigned = 0
 
 
 UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))
@@ -94,6 +132,8 @@ MOVEMENT: Final = Table(
     "movement/", MovementEntry, terminated("member") + uint64("event") + text("class")
 )
 """The stock journal: the quantities that each event moved. An entry never changes."""
+CARD: Final = Table("card/", CardEntry, terminated("member") + text("class"))
+"""Each member's latest movements and counts of a lot without serial numbers."""
 NOTICE: Final = Table(
     "notice/", NoticeEntry, terminated("class") + terminated("kind") + text("member")
 )

@@ -8,6 +8,14 @@ from ledger.explanation import Explanation
 
 SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
+        "supply.count_too_old": Explanation(
+            "The lot has had too many movements since the time of this count.",
+            "Count the lot again.",
+        ),
+        "supply.count_unclear": Explanation(
+            "A count cannot say which goods are missing if they are packed or have serial numbers.",
+            "First unpack the containers that were opened, or decommission the missing packs.",
+        ),
         "supply.foreign_prefix": Explanation(
             "This GS1 key is not under one of your organization's GS1 company prefixes.",
             "Check the key, or propose the prefix with medlock consortium organization prefixes.",
@@ -66,7 +74,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "No goods of this lot have been commissioned.", "Check the GTIN and the lot number."
         ),
         "amendment.not_permitted": Explanation(
-            "Only the manufacturer or a regulator can change a lot's expiry date.",
+            "Only the manufacturer or a regulator can change this lot's expiry date.",
             "Ask the manufacturer or a regulator to run medlock supply lot amend.",
         ),
         "product.no_key": Explanation(
@@ -206,6 +214,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The ledger knows this pack, but as part of another lot.",
             "Compare the label with the supplier's file. If they agree, report it as suspect.",
         ),
+        "supply.not_held": Explanation(
+            "The event is marked despite_hold, but it does not dispense goods that are on hold.",
+            "Capture the event without that mark.",
+        ),
         "supply.not_intake": Explanation(
             "An intake can only commission, pack, unpack and observe goods, and ship them to you.",
             "Ask the supplier for a file that has only your delivery.",
@@ -272,7 +284,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Let that member receive it, or ask the sender to void the shipment and ship to you.",
         ),
         "supply.not_sender": Explanation(
-            "Another member shipped the item.", "Ask the sender to void the shipment."
+            "The goods were shipped neither by nor to your organization.",
+            "Ask the sender or the receiver to void the shipment.",
         ),
         "supply.not_undoable": Explanation(
             (
@@ -348,6 +361,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.unknown_receiver": Explanation(
             "The receiver is not a member.", "Check the id. GET /v1/members lists the members."
+        ),
+        "supply.unverified": Explanation(
+            "A surplus from a count is unverified. It cannot be shipped or exceed the whole lot.",
+            "Capture the missing receipt, use or destroy the surplus, or count the lot again.",
         ),
     }
 )

@@ -24,6 +24,7 @@ from ledger.schema.goods import (
     HELD_SUSPECT,
     ITEM,
     LOT,
+    OWN_EXPIRY,
     PRODUCT,
     VOUCHED,
     ClaimEntry,
@@ -179,6 +180,18 @@ def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:
     return LOT.get(state, item_class)
 
 
+def lot_for(
+    state: EntryReader, item_class: str, member: str, origin: Origin = None
+) -> LotEntry | None:
+    """Returns a lot's entry with the expiry date of `member`'s goods, or of goods from `origin`.
+    The date in an intake is only its voucher's word, so it does not bind other vouchers."""
+    lot = LOT.get(state, item_class)
+    if lot is None or not lot.has_own_dates:
+        return lot
+    own = OWN_EXPIRY.get(state, item_class, (origin[0] if origin else None) or member)
+    return lot if own is None else replace(lot, expires_ms=own.number)
+
+
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
     """Returns the product of a pack or lot, or None if it is not registered."""
     return PRODUCT.get(state, gtin_of(item_class))
@@ -220,7 +233,7 @@ def class_holds(
     recall may cover only one importer's goods. A quarantine that `member` placed on its own stock
     is included.
     """
-    lot, product = lot_of(state, item_class), product_of(state, item_class)
+    lot, product = lot_for(state, item_class, member, origin), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
     recalls = (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
     bits = (0 if lot is None else lot.holds) | (0 if product is None else product.holds)

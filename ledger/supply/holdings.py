@@ -1,7 +1,7 @@
 """Tracks *holdings*, the quantity of each lot at each location, by double-entry bookkeeping.
 
 A location is a custodian's member id, `sender>receiver` for goods in transit, or `member!status`
-for goods that reached a final status. Only commissioning and its reversal change the total of a lot
+for goods that reached a final status. Only commissioning and stock counts change the total of a lot
 across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized items, *amounts* are
 unserialized quantities, and a *loose* amount is one that is not in a container.
 """
@@ -27,7 +27,6 @@ from ledger.supply.tallies import Tally
 from ledger.supply.usage import COUNT_MAX, PIECE, by_unit
 
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
-_USED: Final[tuple[Status, ...]] = ("dispensed", "administered", "consumed")
 
 HOLDINGS_READ_MAX: Final = 1_024
 """A search of all lots of a product reads at most this many entries in each table."""
@@ -123,30 +122,30 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
     return True
 
 
-def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status, int]) -> int:
-    """Records packs that a member used without giving serial numbers, and returns the change in its
-    usage. `given` maps "dispensed" and "administered" to quantities. All are millionths of a pack.
+def _count_unnamed(
+    state: Overlay, journal: Journal, member: str, lot: str, known: UnnamedEntry
+) -> None:
+    """Saves `known`, and takes the packs that a member gave by lot out of its stock figure.
 
     One pack can be reported twice: as dispensed with its serial number, and as administered without
     it. To count it once, packs dispensed with serial numbers are subtracted from those administered
     without. The same is done with the two statuses swapped, and the larger result counts. It is
     capped at the packs that, according to the ledger, the member still has or has written off.
     """
-    if (known := UNNAMED.get(state, member, lot)) is None and not given:
-        return 0
 
     def packs(status: Status) -> int:
         return _sums(HOLDING.get(state, lot, ended(member, status))).pieces * PIECE
 
-    known = known or UnnamedEntry(0, 0, 0)
-    dispensed = min(max(known.dispensed + given.get("dispensed", 0), 0), COUNT_MAX)
-    administered = min(max(known.administered + given.get("administered", 0), 0), COUNT_MAX)
     left = sum([each.pieces * PIECE for each in holdings_of(state, lot, member)])
     left += packs("decommissioned") + packs("destroyed")
-    unexplained = max(dispensed - packs("administered"), administered - packs("dispensed"), 0)
-    entry = UnnamedEntry(dispensed, administered, min(unexplained, left))
-    UNNAMED.put(state, member, lot, entry=entry if dispensed or administered else None)
-    return entry.counted - known.counted
+    dispensed = known.dispensed - max(packs("administered") - known.twice, 0)
+    counted = min(max(dispensed, known.administered - packs("dispensed"), 0), left)
+    UNNAMED.put(state, member, lot, entry=replace(known, counted=counted))
+    journal.add(member, lot, "dispensed", {"": counted - known.counted})
+    if holding := HOLDING.get(state, lot, member):
+        journal.watch(member, lot)
+        unnamed = min(counted // PIECE, holding.pieces)
+        put_holding(state, lot, member, replace(holding, unnamed=unnamed))
 
 
 class Moves:
@@ -189,6 +188,23 @@ class Moves:
             self._change(item_class, target, 0, count, 0)
             if source is not None and target is not None:
                 self._targets[item_class, source] = target
+
+    def shift(self, lot: str, count: int, unit: str, source: Location, target: str) -> None:
+        """Moves `count` millionths of an unpacked amount, or moves them back if it is negative."""
+        if count:
+            self._units.setdefault(lot, unit)
+            self._change(lot, source, 0, -count, 0)
+            self._change(lot, target, 0, count, 0)
+
+    def amounts(self) -> dict[tuple[str, str], tuple[int, int]]:
+        """Returns the change in the amount, and in its unpacked part, by (lot, location)."""
+        return {at: (it[1], it[1] - it[2]) for at, it in self._changes.items() if any(it[1:])}
+
+    def after(self, state: EntryReader, lot: str, location: str) -> tuple[int, int]:
+        """Returns the amount that these moves leave at `location`, and its unpacked part."""
+        sums = _sums(HOLDING.get(state, lot, location))
+        _, count, packed = self._changes.get((lot, location), (0, 0, 0))
+        return sums.count + count, sums.count + count - sums.packed - packed
 
     def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` (releases if `sign` is -1)."""
@@ -272,15 +288,25 @@ class Moves:
             put_holding(state, *at, after if sums.pieces or sums.count else None)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
-        self._note_unnamed(request, journal, left)
+        members = [at for at in left if parts_of(at[1])[1] is None]
+        touched = [(lot, parts_of(location)[0]) for lot, location in members]
+        for lot, member in dict.fromkeys(touched + [(it, request.member) for it in self.unnamed]):
+            self._note_unnamed(state, journal, member, lot)
 
-    def _note_unnamed(
-        self, request: Request, journal: Journal, left: Mapping[tuple[str, str], object]
-    ) -> None:
-        named = {lot: self.unnamed.get(lot, {}) for lot, at in left if parts_of(at)[2] in _USED}
-        for name, given in (named | self.unnamed).items():
-            if change := _count_unnamed(request.state, request.member, name, given):
-                journal.add(request.member, name, "dispensed", {"": change})
+    def _note_unnamed(self, state: Overlay, journal: Journal, member: str, lot: str) -> None:
+        known, given = UNNAMED.get(state, member, lot), self.unnamed.get(lot, {})
+        twice = 0
+        if (lot, ended(member, "administered")) in self._changes:
+            twice = -self._changes.get((lot, ended(member, "dispensed")), [0])[0] * PIECE
+        if known or given or twice:
+            known = known or UnnamedEntry(0, 0, 0)
+            entry = UnnamedEntry(
+                min(max(known.dispensed + given.get("dispensed", 0), 0), COUNT_MAX),
+                min(max(known.administered + given.get("administered", 0), 0), COUNT_MAX),
+                known.counted,
+                max(known.twice + twice, 0),
+            )
+            _count_unnamed(state, journal, member, lot, entry)
 
     def _note(self, journal: Journal, lot: str, location: str, unit: str) -> None:
         """Adds the change at a location to the journal. Call it before the change is saved."""

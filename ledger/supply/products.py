@@ -1,6 +1,8 @@
 """Rules for registering and correcting locations, products and lots, and for sharing the keys that
 hide serial numbers."""
 
+from itertools import islice
+
 from msgspec.structs import asdict, replace
 
 from chain.errors import Rejected
@@ -9,12 +11,16 @@ from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
     LOT,
+    OWN_EXPIRY,
     PARTY,
     PRODUCT,
     PRODUCT_SHARE,
+    VOUCHED,
     Amendment,
     Assignment,
     LotAmend,
+    LotEntry,
+    NumberEntry,
     PartyEntry,
     PartyRegister,
     ProductEntry,
@@ -152,7 +158,8 @@ def amend_lot(request: Request, action: LotAmend) -> None:
     if lot is None or not (lot.pieces or lot.amount):
         raise Rejected("amendment.unknown_lot", "lot")
     if request.member != manufacturer_of_class(state, action.lot) and not is_regulator(request):
-        raise Rejected("amendment.not_permitted", "lot")
+        _correct_intake(request, action, lot)
+        return
     earlier = [] if lot.amendment is None else list(lot.amendment.earlier_ms)
     if lot.expires_ms is not None and lot.expires_ms not in {*earlier, action.expires_ms}:
         earlier.append(lot.expires_ms)
@@ -160,8 +167,21 @@ def amend_lot(request: Request, action: LotAmend) -> None:
         del earlier[1]
     amendment = Amendment(request.member, request.block.timestamp_ms, action.reason, tuple(earlier))
     LOT.put(
-        state, action.lot, entry=replace(lot, expires_ms=action.expires_ms, amendment=amendment)
+        state,
+        action.lot,
+        entry=replace(lot, expires_ms=action.expires_ms, amendment=amendment, has_own_dates=False),
     )
+
+
+def _correct_intake(request: Request, action: LotAmend, lot: LotEntry) -> None:
+    """Corrects the expiry date that a member gave in an intake. Labels must show the new date."""
+    state, name = request.state, action.lot
+    if lot.from_manufacturer or lot.amendment or not VOUCHED.get(state, name, request.member):
+        raise Rejected("amendment.not_permitted", "lot")
+    OWN_EXPIRY.put(state, name, request.member, entry=NumberEntry(action.expires_ms))
+    is_shared = len(list(islice(state.scan(VOUCHED.prefix_for(name), VOUCHED), 2))) > 1
+    expires_ms = lot.expires_ms if is_shared else action.expires_ms
+    LOT.put(state, name, entry=replace(lot, expires_ms=expires_ms, has_own_dates=is_shared))
 
 
 def share_product(request: Request, action: ProductShare) -> None:

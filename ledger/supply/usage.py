@@ -32,7 +32,7 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
     `usable` excludes unpacked amounts that are on quality hold, and the `blocked` goods, which are
     items and containers on hold. A hold on the whole lot does not reduce it.
     """
-    pieces, amount = holding.pieces * PIECE, holding.amount
+    pieces, amount = (holding.pieces - holding.unnamed) * PIECE, holding.amount
     free_pieces = pieces if blocked is None else max(pieces - blocked.pieces * PIECE, 0)
     if amount is None:
         return [("", pieces, free_pieces)]

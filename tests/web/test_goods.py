@@ -591,9 +591,9 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     surplus = page.locator("tr", has_text="Hospital B").locator("[data-title='Will expire unused']")
     expect(surplus).to_contain_text("doses")
     for counted, outcome in (
-        ("241", "more than the ledger can account for"),
+        ("241000", "more than this lot can contain"),
         ("113", "Written off: 7 pieces."),
-        ("115", "Taken back into stock: 2 pieces."),
+        ("115", "Added to the stock: 2 pieces."),
         ("115", "agrees with the ledger"),
     ):
         click(page, "Count")

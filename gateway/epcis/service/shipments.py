@@ -28,9 +28,10 @@ from gateway.epcis.service.event_documents import Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.product_keys import ProductKeys
 from ledger.queries import members
-from ledger.schema.goods import ITEM, LOT, PRODUCT, VOUCHED
+from ledger.schema.goods import ITEM, PRODUCT, VOUCHED
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.state import decoded
+from ledger.supply.custody import lot_for
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import product_name
 from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
@@ -139,7 +140,8 @@ class Shipments:
             time_ms = min(
                 manifest.event(number).event_time_ms, *map(due_ms.__getitem__, _names(load))
             )
-            entry = LOT.get(state, lot) if lot else None
+            source = manifest.event(number if items else loads[0].events[0])
+            entry = lot_for(state, lot, source.organization)
             made.append(
                 replace(
                     documents.event(load, time_ms),

@@ -29,6 +29,7 @@ from ledger.supply.events import (
     attaching,
     claims,
     commissioning,
+    counting,
     finishing,
     implied,
     observing,
@@ -42,7 +43,7 @@ from ledger.supply.events import (
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.metering import metered
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_count, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
@@ -106,6 +107,9 @@ def _capture(request: Request, action: SupplyCapture) -> None:
             # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
             raise Rejected("supply.captured_by_another", "event") from None
         raise
+    is_given = rule.who == "dispenser" and rule.effect == "finish"
+    if action.despite_hold and not (is_given and context.is_held):
+        raise Rejected("supply.not_held", "despite_hold")
     _record(context, reversed_event)
 
 
@@ -158,7 +162,9 @@ def apply_event(context: EventContext) -> int | None:
         number = undoing.undo(context)
         context.settle()
         return number
-    if context.action.binding:
+    if context.action.binding and is_count(context.action):
+        counting.count(context)
+    elif context.action.binding:
         effect = context.rule.effect
         observing.skip_strays(context)
         if effect not in _ADDING:
@@ -244,6 +250,7 @@ def _record(context: EventContext, error: int | None) -> None:
         content=action.content,
         holds_stock=bool(context.unmatched),
         vouched=action.vouched,
+        despite_hold=action.despite_hold,
         excursions=tuple(context.excursions[:EVENT_CONTAINERS_MAX]),
     )
     context.journal.write(

@@ -109,8 +109,8 @@ def _shortfall(context: EventContext, quantity: ClassQuantity) -> int:
 
 
 def _spoiled_lots(context: EventContext) -> Iterator[tuple[str, str]]:
-    """Yields each lot of a commissioning that other members took in with another expiry date or
-    unit, or whose exports they used up, and each of those members."""
+    """Yields each lot of a commissioning that other members took in with another unit, or
+    whose exports they used up, and each of those members."""
     if context.rule.effect != "commission":
         return
     facts, amounts = context.action.lot, {it.item_class: it for it in context.action.quantities}
@@ -127,8 +127,7 @@ def _spoiled_lots(context: EventContext) -> Iterator[tuple[str, str]]:
             used = sum(millionths(it.amount) for it in taken.values() if it.amount)
             is_spoiled = quantity is not None and 0 < _shortfall(context, quantity) <= used
         else:
-            stated = facts.expires_ms if facts and name == class_of(gtin_of(name), facts) else None
-            is_spoiled = has_other_unit or not (stated is None or lot.is_labeled(stated))
+            is_spoiled = has_other_unit
         if is_spoiled:
             yield from ((name, member) for member in taken)
 

@@ -14,16 +14,19 @@ from chain.errors import Rejected
 from ledger.schema.goods import (
     ITEM,
     LOT,
+    OWN_EXPIRY,
+    VOUCHED,
     Content,
     History,
     ItemEntry,
     LotEntry,
+    NumberEntry,
     ProductEntry,
     Vouch,
 )
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity, ItemGroups, LotFacts
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.custody import custody_of, gtin_of, lot_of, product_of
+from ledger.supply.custody import custody_of, gtin_of, lot_for, lot_of, product_of
 from ledger.supply.events import vouching
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.histories import NO_HISTORY, append_event
@@ -314,19 +317,32 @@ class _Commissioner:
         lot = lot_of(context.state, item_class) or LotEntry(
             gtin, None, None, 0, None, 0, (), NO_HISTORY
         )
-        if expires_ms is not None and not lot.is_labeled(expires_ms):
-            self._check_expiry(lot, product, expires_ms)
-            lot = replace(lot, expires_ms=expires_ms)
+        if expires_ms is not None:
+            lot = self._dated(item_class, lot, product, expires_ms)
         if not (vouched or lot.from_manufacturer):
             lot = replace(lot, from_manufacturer=True, packaging=0)
         self._lots[item_class] = lot
         return lot
 
-    def _check_expiry(self, lot: LotEntry, product: ProductEntry, expires_ms: int) -> None:
-        # An intake could otherwise make other members' undated goods expire.
-        has_goods = lot.pieces or lot.amount is not None
-        if lot.expires_ms is not None or (has_goods and self._context.action.vouched):
+    def _dated(self, name: str, lot: LotEntry, product: ProductEntry, expires_ms: int) -> LotEntry:
+        """Returns `lot` after the event has stated its expiry date. An intake's date never changes
+        that of other members' goods, and the manufacturer's replaces those of all intakes."""
+        state, member, action = (
+            self._context.state,
+            self._context.organization,
+            self._context.action,
+        )
+        if (lot_for(state, name, member) or lot).is_labeled(expires_ms):
+            return lot if action.vouched else replace(lot, has_own_dates=False)
+        is_shared = action.vouched and bool(lot.pieces or lot.amount)
+        is_settled = lot.from_manufacturer or lot.amendment or VOUCHED.get(state, name, member)
+        if is_settled and (is_shared or lot.expires_ms is not None):
             raise Rejected("supply.lot_expiry_differs", "lot.expires_ms")
         life_ms = product.shelf_life_ms
-        if life_ms is not None and expires_ms > self._context.action.event_time_ms + life_ms:
+        if life_ms is not None and expires_ms > action.event_time_ms + life_ms:
             raise Rejected("supply.beyond_shelf_life", "lot.expires_ms")
+        if action.vouched:
+            OWN_EXPIRY.put(state, name, member, entry=NumberEntry(expires_ms))
+        if is_shared:
+            return replace(lot, has_own_dates=True)
+        return replace(lot, expires_ms=expires_ms, has_own_dates=False)

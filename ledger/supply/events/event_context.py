@@ -14,6 +14,7 @@ from chain.types import MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
+    HOLDING,
     ITEM,
     LOT,
     ContainerEntry,
@@ -21,6 +22,7 @@ from ledger.schema.goods import (
     ItemEntry,
     SupplyCapture,
 )
+from ledger.schema.stock import CardEntry, CardLine
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -31,6 +33,7 @@ from ledger.schema.supply_fields import (
     Status,
 )
 from ledger.state import Overlay
+from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.blocked import blocked_in
 from ledger.supply.custody import (
@@ -44,9 +47,9 @@ from ledger.supply.custody import (
     resolve_emptied,
 )
 from ledger.supply.events.metering import reject_excess
-from ledger.supply.events.steps import RETURNED, Rule
+from ledger.supply.events.steps import RETURNED, Rule, is_count
 from ledger.supply.histories import append_event
-from ledger.supply.holdings import Moves
+from ledger.supply.holdings import Moves, parts_of
 from ledger.supply.journal import Journal
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
@@ -68,9 +71,11 @@ class EventContext:
         "_containers",
         "action",
         "before",
+        "cards",
         "excursions",
         "foreign_prefixes",
         "guard",
+        "is_held",
         "is_report",
         "journal",
         "moves",
@@ -104,6 +109,10 @@ class EventContext:
         self.verdict = None if action.vouched and verdict == "release" else verdict
         """Whether the event puts its goods on quality hold, releases them, or neither (None). An
         outside supplier cannot release anything."""
+        self.cards: dict[tuple[str, str], CardEntry] = {}
+        """The stock cards that have changed and are not saved yet, by (member, lot)."""
+        self.is_held = False
+        """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
         """Whether the event is an observation that goods are unusable or out of their range."""
         self.unmatched: list[str] = []
@@ -290,6 +299,14 @@ class EventContext:
     def check_free(self, item: str, entry: ItemEntry) -> None:
         """Rejects the event if `item`, which is not inside a container, or anything in it is on
         quality hold. Also rejects shipping a partially dispensed pack."""
+        try:
+            self._check_free(item, entry)
+        except Rejected:
+            if not self.action.despite_hold:
+                raise
+            self.is_held = True
+
+    def _check_free(self, item: str, entry: ItemEntry) -> None:
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
         if entry.holds:
             found = [holds_in(entry.holds)[0], of_lot]
@@ -310,14 +327,19 @@ class EventContext:
         lists the members that brought the goods in from outside the consortium, if known."""
         origin = origin or origin_at(self.state, item_class, self.organization)
         hold = self._class_hold(item_class, origin)
-        if hold is not None:
+        if self.action.despite_hold:
+            holding = HOLDING.get(self.state, item_class, self.organization)
+            self.is_held = self.is_held or bool(hold or (holding and holding.held))
+        elif hold is not None:
             reject_for_hold(hold, field)
 
     def _class_hold(self, item_class: str, origin: Origin) -> Hold | None:
         """Returns the most serious quality hold on goods of a lot, or None. The result is cached.
         `origin` lists the members that brought the goods in from outside the consortium."""
         if (item_class, origin) not in self._class_holds:
-            holds = holds_of_class(self.state, item_class, self.now_ms, origin, self.organization)
+            # Goods that were used in time have not expired, however late that is reported.
+            at_ms = min(self.action.event_time_ms, self.now_ms)
+            holds = holds_of_class(self.state, item_class, at_ms, origin, self.organization)
             self._class_holds[item_class, origin] = holds[0] if holds else None
         return self._class_holds[item_class, origin]
 
@@ -328,16 +350,51 @@ class EventContext:
         if len(self._containers) > EVENT_CONTAINERS_MAX:
             raise Rejected("supply.too_many_containers", "items")
 
-    def settle(self) -> None:
+    def card(self, member: str, lot: str) -> CardEntry:
+        return self.cards.get((member, lot)) or cards.card_of(self.state, member, lot)
+
+    def lack(self, quantity: ClassQuantity) -> int:
+        """Returns how many millionths the unpacked stock is short of a `quantity` that the event
+        takes. Goods that are on a ward, or that a later count has written off, are not short."""
+        lot, wanted, status = quantity.item_class, millionths(quantity.amount), self.rule.status
+        count, loose = Moves().after(self.state, lot, self.organization)
+        if self.rule.effect in PACKING or self.rule.effect in {"use", "observe"}:
+            return wanted - loose
+        line = replace(
+            self._line(self.action.event_time_ms, status, wanted, wanted), change=-wanted
+        )
+        card = cards.with_line(self.card(self.organization, lot), line)
+        return count - loose - cards.balance_of(card.opening, card.lines).stock
+
+    def _line(self, at_ms: int, status: Status, count: int, loose: int) -> CardLine:
+        """Returns the stock card line for `count` more goods with `status`, `loose` unpacked."""
+        if status == "active":
+            is_reported = self.rule.who in {"manufacturer", "receiver", "sender"}
+            is_implied = not (is_reported or self.action.declares_error)
+            return CardLine(at_ms, count, implied=max(count, 0) if is_implied else 0)
+        if status == "dispensed" and self.action.step != "retail_selling":
+            return CardLine(at_ms, dispensed=count)
+        return CardLine(at_ms, administered=loose if status == "administered" else 0)
+
+    def settle(self, at_ms: int | None = None) -> None:
         """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
-        more from a location than it has."""
+        more from a location than it has. `at_ms` dates them, instead of the event's time."""
+        for (lot, location), change in self.moves.amounts().items():
+            member, receiver, status = parts_of(location)
+            if receiver is None and (change[0] or self.rule.effect == "unpack"):
+                line = self._line(at_ms or self.action.event_time_ms, status, *change)
+                self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
+        for (member, lot), card in self.cards.items():
+            cards.post(self.state, self.moves, member, lot, card)
+        self.cards.clear()
         fields = {
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
         }
         # A loss does not say which goods are missing, so assume that those on hold are still here.
         is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
-        held_first = self.action.declares_error or not is_loss
+        held_first = self.action.declares_error or not (is_loss or self.action.despite_hold)
+        held_first = held_first and not is_count(self.action)
         self.moves.write(
             self.request, self.journal, fields, held_too=self._moves_held, held_first=held_first
         )
@@ -351,7 +408,7 @@ class EventContext:
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
         may_be = rule.held and rule.effect not in {"pack", "attach"}
-        return action.declares_error or may_be
+        return action.declares_error or action.despite_hold or may_be
 
     @property
     def ships_held(self) -> bool:

@@ -91,8 +91,8 @@ def _by_lot(context: EventContext) -> Tally:
 
 
 def _use_by_lot(context: EventContext, sign: int) -> None:
-    """Adds packs that the event dispenses without serial numbers to the member's daily usage
-    totals, or subtracts them if `sign` is -1."""
+    """Adds packs that the event dispenses without serial numbers to those that have left the
+    stock, or subtracts them if `sign` is -1."""
     given = _by_lot(context)
     for lot, count in given.amounts.items():
         if not given.units[lot]:

@@ -24,16 +24,17 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.custody import Custody, custody_of, gtin_of, lot_of
+from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
+from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import holdings_of, location_of, loose_at
+from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.holds import place_hold
@@ -63,6 +64,7 @@ def imply(context: EventContext) -> None:
     action, effect = context.action, context.rule.effect
     if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
+    return_by_lot(context)
     for name in context.skipped:
         IMPLIED.put(context.state, context.number, name, entry=_SKIPPED)
 
@@ -275,7 +277,8 @@ class _Steps:
             found = custody_of(context.state, container)
             while found is not None and is_empty(context.container(found.item)):
                 party = found.custodian if returning else self._receiver(found)
-                if found.shipment is None or party != context.organization:
+                is_ours = context.organization in {party, self._receiver(found)}
+                if found.shipment is None or not is_ours:
                     break
                 if found.item not in subjects or found.item in context.skipped:
                     self._arriving[found.item] = returning
@@ -321,7 +324,7 @@ class _Amounts:
         context = self._context
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
-            if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
+            if name in context.skipped or name in context.unmatched or context.lack(quantity) <= 0:
                 continue
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
@@ -333,14 +336,10 @@ class _Amounts:
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
 
-    def _lack(self, quantity: ClassQuantity) -> int:
-        there = loose_at(self._context.state, quantity.item_class, self._context.organization)
-        return millionths(quantity.amount) - there
-
     def _containers(self, quantity: ClassQuantity, place: str) -> list[str]:
         """Returns enough containers at `place` to make up a shortfall, if possible. Omits those
         that the event lists. Containers on quality hold come last."""
-        state, lack = self._context.state, self._lack(quantity)
+        state, lack = self._context.state, self._context.lack(quantity)
         if lack <= 0:
             return []
         if not self._is_indexed:  # The event's own items may have been unpacked or received.
@@ -364,7 +363,7 @@ class _Amounts:
         context, name = self._context, quantity.item_class
         for container in self._containers(quantity, place):
             inside = Tally(context.container(container).loose).amounts.get(name, 0)
-            amount = amount_of(max(min(inside, self._lack(quantity)), 0), quantity.amount.unit)
+            amount = amount_of(max(min(inside, context.lack(quantity)), 0), quantity.amount.unit)
             if amount is None:
                 continue
             context.touch_containers([container])
@@ -376,7 +375,7 @@ class _Amounts:
             context.settle()
 
     def _receive(self, quantity: ClassQuantity) -> None:
-        context, lack = self._context, self._lack(quantity)
+        context, lack = self._context, self._context.lack(quantity)
         if lack <= 0:
             return
         arrivals = Arrivals(context, returning=False)
@@ -403,7 +402,7 @@ def _has_lot(context: EventContext, found: Custody) -> bool:
 
 
 def _has_expiry(context: EventContext, item_class: str) -> bool:
-    lot, facts = lot_of(context.state, item_class), context.action.lot
+    lot, facts = lot_for(context.state, item_class, context.organization), context.action.lot
     return lot is not None and (
         facts is None or facts.expires_ms is None or lot.is_labeled(facts.expires_ms)
     )
@@ -428,7 +427,7 @@ def _is_given_by_lot(context: EventContext, item_class: str) -> bool:
     """Returns True if the event dispenses from a lot without giving serial numbers, although the
     member's past, current and incoming goods of that lot all have serial numbers.
 
-    The ledger cannot tell which pack was used, so the event changes no stock.
+    The ledger cannot tell which pack was used, so the event changes only the stock figure.
     """
     if context.rule.who != "dispenser" or context.action.parent is not None:
         return False

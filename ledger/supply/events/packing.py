@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     EMPTIED,
+    EVENT,
     HELD_BY_EVENT,
     HELD_EXCURSION,
     ITEM,
@@ -26,7 +27,7 @@ from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import custody_of, exposure_inside, gtin_of
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.events.vouching import take_exported
+from ledger.supply.events.vouching import break_up, take_exported
 from ledger.supply.naming import is_same_trade_item, names_in
 from ledger.supply.outcomes import link
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
@@ -123,6 +124,9 @@ class Packer:
         is_new = known is None or known.status in {"decommissioned", "undone"}
         if is_new and not gtin_of(parent):
             self._entry = label(context, parent)
+        elif known is not None and self._has_come_back(entry := context.known(parent)):
+            break_up(context, parent, entry.custodian, entry.status)
+            self._entry = replace(context.known(parent), status="active")
         else:
             self._entry = context.in_hand(parent)
         self.is_new = not self._entry.contains
@@ -133,6 +137,16 @@ class Packer:
         self._levels = self._container.levels
         self._held = self._container.held
         self._worst_ms = None if is_empty(self._container) else self._container.worst_ms
+
+    def _has_come_back(self, entry: ItemEntry) -> bool:
+        """Returns True if the container is the member's tote, which left for a ward or a customer
+        before this event. It must have come back empty."""
+        context = self._context
+        if entry.lot or entry.status not in {"dispensed", "administered", "exported", "consumed"}:
+            return False
+        left = EVENT.get(context.state, entry.history.events[-1])
+        is_later = left is not None and left.event_time_ms < context.action.event_time_ms
+        return is_later and entry.custodian == context.organization
 
     def add(self, item: str) -> None:
         if item == self._parent:

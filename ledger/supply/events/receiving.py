@@ -1,16 +1,28 @@
 """Receiving: custody passes when the named receiver confirms (invariant 8 of docs/ledger.md).
 
-Each item is received once, and goods that no receiving event lists stay in transit. The sender may
-void the part of a shipment that has not been received.
+Each item is received once, and goods that no receiving event lists stay in transit. Either member
+may void the part of a shipment that has not been received.
 """
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EVENT, SHIPMENT_LOOSE, UNCONFIRMED, LooseEntry, ShipmentEntry
+from ledger.schema.goods import (
+    EVENT,
+    HELD_BY_EVENT,
+    HOLDING,
+    LOT,
+    OWN_EXPIRY,
+    SHIPMENT_LOOSE,
+    UNCONFIRMED,
+    VOUCHED,
+    LooseEntry,
+    ShipmentEntry,
+)
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
+from ledger.supply.cards import with_receipt
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
@@ -18,6 +30,7 @@ from ledger.supply.events.shipping import read_shipment, write_loose, write_ship
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import in_transit
 from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 
 
@@ -71,12 +84,16 @@ def accept(context: EventContext) -> None:
 
 
 def void(context: EventContext) -> None:
-    """Cancels the shipping of goods that have not been received, giving them back to the sender."""
+    """Cancels the shipping of goods that have not been received, giving them back to the sender.
+    If the receiver cancels it, they are on hold until the sender confirms that it has them."""
     arrivals = Arrivals(context, returning=True)
     context.each_subject(arrivals.take)
     if context.action.quantities:
         if context.action.receiver is None:
             raise Rejected("supply.no_receiver", "receiver")
+        is_receiver = context.action.receiver == context.organization
+        if not is_receiver and context.action.shipper not in {None, context.organization}:
+            raise Rejected("supply.not_sender", "shipper")
         arrivals.take_amounts(context.action.receiver)
     arrivals.close()
 
@@ -103,20 +120,24 @@ class Arrivals:
         self._lots_read = 0
 
     def take(self, item: str) -> None:
-        """Marks one shipped item as arrived, and gives the event's organization custody of it."""
+        """Marks one shipped item as arrived, and gives its receiver or its sender custody of it."""
         context = self._context
         entry = context.find(item)
         if entry.packed is not None or entry.shipment is None:
             raise Rejected("supply.not_in_transit")
         arrival = self._arrival(entry.shipment)
         if self._returning:
-            if arrival.shipment.sender != context.organization:
+            if context.organization not in {arrival.shipment.sender, arrival.shipment.receiver}:
                 raise Rejected("supply.not_sender")
         elif arrival.shipment.receiver != context.organization:
             raise Rejected("supply.not_receiver")
+        custodian = arrival.shipment.sender if self._returning else context.organization
+        if custodian != context.organization:
+            place_hold(context.state, item, HELD_BY_EVENT)
+            entry = context.find(item)
         context.tally(item, entry, arrival.carried)
         arrival.items += 1
-        context.write(item, replace(entry, custodian=context.organization, shipment=None))
+        context.write(item, replace(entry, custodian=custodian, shipment=None))
 
     def take_amounts(self, receiver: str, restock: Restock | None = None) -> None:
         """Marks the event's goods without serial numbers, shipped to `receiver`, as having arrived.
@@ -155,6 +176,8 @@ class Arrivals:
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False
         self._set_unconfirmed(quantity, left)
+        context, key = self._context, (self._context.organization, quantity.item_class)
+        context.cards[key] = with_receipt(context.card(*key), context.action.event_time_ms, count)
         self._confirms = True
         return True
 
@@ -176,7 +199,8 @@ class Arrivals:
         `receiver`, oldest first, and returns the amount deducted. With `only_returns`, it skips
         shipments that are not marked as returns."""
         state, found = self._context.state, 0
-        route = in_transit(self._context.organization, receiver) if self._returning else receiver
+        sender = self._context.action.shipper or self._context.organization
+        route = in_transit(sender, receiver) if self._returning else receiver
         prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
         for key, entry in state.scan(prefix, SHIPMENT_LOOSE):
             self._lots_read += 1
@@ -219,8 +243,14 @@ class Arrivals:
             arrival = self._arrivals[number]
             shipment = arrival.shipment
             way = in_transit(shipment.sender, shipment.receiver)
-            context.moves.carry(arrival.carried, way, context.organization)
-            context.moves.move_loose(arrival.loose, way, context.organization)
+            custodian = shipment.sender if self._returning else context.organization
+            context.moves.carry(arrival.carried, way, custodian)
+            context.moves.move_loose(arrival.loose, way, custodian)
+            if custodian != context.organization:
+                context.moves.hold(arrival.loose, custodian)
+            for name in (*arrival.carried.classes(), *arrival.loose.classes()):
+                _pass_on_expiry(context, name, shipment.sender, custodian)
+            _date_void(context, number)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
@@ -247,6 +277,21 @@ class Arrivals:
         write_shipment(context.state, number, after)
 
 
+def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str) -> None:
+    """Gives a receiver the sender's expiry date of a lot, unless it has goods with its own date."""
+    state, lot = context.state, LOT.get(context.state, name)
+    if lot is None or not lot.has_own_dates:
+        return
+    if not (HOLDING.get(state, name, receiver) or VOUCHED.get(state, name, receiver)):
+        OWN_EXPIRY.put(state, name, receiver, entry=OWN_EXPIRY.get(state, name, sender))
+
+
+def _date_void(context: EventContext, shipment: int) -> None:
+    """Dates the moves of a voiding at its shipping, because it says that the goods never left."""
+    if context.rule.effect == "void" and (event := EVENT.get(context.state, shipment)):
+        context.settle(event.event_time_ms)
+
+
 def _is_return(state: EntryReader, shipment: int) -> bool:
     """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
     event = EVENT.get(state, shipment)
@@ -255,13 +300,19 @@ def _is_return(state: EntryReader, shipment: int) -> bool:
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:
-    """Reverses the receiving event `receipt`, putting its goods back in shipment `number`."""
+    """Reverses `receipt`, a receiving or voiding event: its goods go back in shipment `number`."""
     shipment, carried, count = read_shipment(context.state, number), Tally(), 0
     sender, receiver = shipment.sender, shipment.receiver
+    holder = sender if context.rule.effect == "void" else context.organization
+    # A receiver cannot take back what the sender has released since the voiding.
+    must_be_held = holder != context.organization
 
     def send_back(item: str) -> None:
         nonlocal count
-        entry = context.in_hand(item)
+        entry = context.find(item)
+        context.check_loose(entry)
+        if entry.custodian != holder or (must_be_held and not entry.holds & HELD_BY_EVENT):
+            raise Rejected("supply.not_undoable")
         context.tally(item, entry, carried)
         count += 1
         context.write(item, replace(entry, custodian=sender, shipment=number))
@@ -269,8 +320,13 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.each_subject(send_back)
     loose = context.amounts(check_held=False)
     way = in_transit(sender, receiver)
-    context.moves.carry(carried, context.organization, way)
-    context.moves.move_loose(loose, context.organization, way)
+    for item_class, wanted in loose.amounts.items() if must_be_held else ():
+        holding = HOLDING.get(context.state, item_class, holder)
+        if holding is None or holding.held is None or millionths(holding.held) < wanted:
+            raise Rejected("supply.not_undoable", "event")
+    context.moves.carry(carried, holder, way)
+    context.moves.move_loose(loose, holder, way)
+    _date_void(context, number)
     for content in loose.contents():
         assert content.amount is not None, "unpacked bulk goods must have an amount"
         there = SHIPMENT_LOOSE.get(context.state, receiver, content.item_class, number)

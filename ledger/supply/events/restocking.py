@@ -10,11 +10,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
+from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import Status
-from ledger.supply.amounts import amount_of
+from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.cards import balance_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import RETURNED, SURPLUS
-from ledger.supply.holdings import ended, loose_at
+from ledger.supply.holdings import ended
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
@@ -63,7 +65,12 @@ class Restock:
         context, found = self._context, 0
         for status in self._order:
             source = ended(context.organization, status)
-            part = min(wanted - found, loose_at(context.state, item_class, source))
+            there, loose = context.moves.after(context.state, item_class, source)
+            if status == "dispensed":
+                card = context.card(context.organization, item_class)
+                earlier = [it for it in card.lines if it.at_ms <= context.action.event_time_ms]
+                there -= balance_of(card.opening, earlier).drawn
+            part = max(min(wanted - found, there, loose), 0)
             amount = amount_of(part, unit)
             if amount is not None:
                 tally = Tally()
@@ -102,3 +109,20 @@ def reverse_restock(context: EventContext, before: Status) -> None:
     target = ended(context.organization, before)
     context.moves.carry(tally, context.organization, target)
     context.moves.move_loose(context.amounts(check_held=False), context.organization, target)
+
+
+def return_by_lot(context: EventContext) -> None:
+    """Restocks serialized packs that were dispensed by lot and come back by lot, or reverses that
+    for an error declaration."""
+    action = context.action
+    if context.rule.effect != "receive" or action.disposition != RETURNED or action.vouched:
+        return
+    for quantity in action.quantities if action.parent is None else ():
+        lot, count = quantity.item_class, millionths(quantity.amount)
+        given = UNNAMED.get(context.state, context.organization, lot)
+        if action.declares_error:
+            if lot in context.skipped:
+                context.moves.unnamed[lot] = {"dispensed": count}
+        elif given and count <= given.dispensed and not quantity.amount.unit:
+            context.moves.unnamed[lot] = {"dispensed": -count}
+            context.skipped[lot] = None

@@ -146,7 +146,7 @@ RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 
 SURPLUS: Final = "mismatch_quantity"
-"""The persistent disposition with which a receiving event adds goods found in a stock count."""
+"""The persistent disposition with which a return takes back goods that were found again."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
@@ -173,3 +173,11 @@ def names_patient(event: SupplyCapture | EventEntry) -> bool:
 def is_export(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event ships goods to a company outside the consortium."""
     return event.receiver is None and not event.vouched and rule_of(event).effect == "ship"
+
+
+def is_count(event: SupplyCapture) -> bool:
+    """Returns True if an event states a member's whole stock of some lots. With the action
+    `DELETE`, it states that none is left."""
+    is_plain = not (event.items or event.conditions or event.readings or event.vouched)
+    is_complete = (event.step, event.disposition) == ("stock_taking", "completeness_verified")
+    return is_complete and is_plain and event.kind == "object" and event.action != "ADD"

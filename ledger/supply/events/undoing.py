@@ -16,6 +16,7 @@ from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, EventEnt
 from ledger.supply.dispensings import remove_dispensing
 from ledger.supply.events.attaching import attach, detach_devices
 from ledger.supply.events.commissioning import uncommission
+from ledger.supply.events.counting import count
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import (
@@ -28,8 +29,9 @@ from ledger.supply.events.implied import is_repeat, load_steps
 from ledger.supply.events.packing import link_packaging, pack, parent_of, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
-from ledger.supply.events.restocking import reverse_restock
+from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
+from ledger.supply.events.steps import is_count
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import latest
 
@@ -60,9 +62,12 @@ def undo(context: EventContext) -> int | None:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")
         context.unmatched = [each.item_class for each in action.quantities]
-    if entry.binding:
+    if entry.binding and is_count(action):
+        count(context)
+    elif entry.binding:
         context.guard = _Guard(context, number.number).check
         picked = load_steps(context, number.number)
+        return_by_lot(context)
         if not is_repeat(context):
             _reverse(context, number.number, entry)
         # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
@@ -130,7 +135,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
             remove_dispensing(context, number, restore_all(context, "exported", "active"))
         case "ship":
             reverse_shipment(context, number)
-        case "receive" | "accept" if entry.shipment is not None:
+        case "receive" | "accept" | "void" if entry.shipment is not None:
             return_all(context, entry.shipment, number)
         case "receive" if entry.before is not None:
             reverse_restock(context, entry.before)

@@ -4,7 +4,7 @@ Holds on whole lots and products are stored there instead. Every container count
 inside it, so one read shows whether any of its contents are on hold.
 """
 
-from typing import NoReturn
+from typing import Final, NoReturn, get_args
 
 from msgspec.structs import replace
 
@@ -18,6 +18,9 @@ from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
 from ledger.supply.custody import container_of, holds_in, item_of
 from ledger.supply.tallies import Tally
+
+HOLD_CODES: Final = tuple([f"supply.{hold}" for hold in (*get_args(Hold), "held_inside")])
+"""The codes of the rejections that quality holds cause."""
 
 
 def reject_for_hold(hold: Hold, field: str = "") -> NoReturn:

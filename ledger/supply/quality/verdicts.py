@@ -18,7 +18,7 @@ from ledger.supply.amounts import millionths
 from ledger.supply.custody import class_holds, custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
-from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, loose_at, parts_of
+from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term
@@ -60,7 +60,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
     if not is_loose and effect not in {"pack", "attach"}:
         return False
-    if wanted <= loose_at(state, name, member):
+    if context.lack(quantity) <= 0:
         return False
     holdings = holdings_of(state, name, member)
     if effect == "observe":
@@ -134,6 +134,8 @@ def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: b
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.
         return
+    if effect == "void" and action.shipper not in {None, location}:
+        return  # The goods went back to the other member.
     if effect == "ship":
         receiver = action.receiver
         location = in_transit(location, receiver) if receiver else ended(location, "exported")

@@ -3,11 +3,13 @@
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import HOLDING, LOT, SHIPMENT
+from msgspec.structs import replace
+
+from ledger.schema.goods import HOLDING, LOT, SHIPMENT, HoldingEntry
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
-from ledger.supply.holdings import parts_of
+from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import gtin_of, is_pack, is_product, lots_stem, product_name
 
 IN_HAND: Final = "in hand"
@@ -32,8 +34,8 @@ class Inventory(NamedTuple):
     packed: Amount | None
 
 
-def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
-    """Yields a lot's quantity at each location, in name order, starting after location `after`.
+def inventory_of(state: StateReader, item_class: str) -> Iterator[Inventory]:
+    """Yields a lot's quantity at each location, in name order.
     Yields nothing for a lot of cases that only package other products, as those are not stock.
     The name of a pack yields that pack alone."""
     if is_pack(item_class):
@@ -43,12 +45,18 @@ def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterat
     if lot is not None and lot.is_packaging:
         return
     prefix = HOLDING.prefix_for(item_class)
-    start = prefix + after.encode("ascii") if after else b""
-    for key, raw in state.scan(prefix, start):
-        place = key[len(prefix) :].decode("ascii")
+    places = {key[len(prefix) :].decode(): HOLDING.decode(raw) for key, raw in state.scan(prefix)}
+    for place, holding in list(places.items()):
+        if gone := holding.unnamed:
+            target = ended(place, "dispensed")
+            given = places.get(target) or HoldingEntry(0, None, None, None)
+            places[place] = replace(holding, pieces=holding.pieces - gone)
+            places[target] = replace(given, pieces=given.pieces + gone)
+    for place, holding in sorted(places.items()):
+        if not (holding.pieces or holding.amount):
+            continue
         member, receiver, status = parts_of(place)
         found = IN_TRANSIT if receiver else IN_HAND if status == "active" else status
-        holding = HOLDING.decode(raw)
         yield Inventory(
             item_class,
             place,

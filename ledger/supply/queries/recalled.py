@@ -54,7 +54,7 @@ Index = Table[DispensingEntry, str, str, int]
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
-"""Why a dispensing event in a recall needs a manual check: it was recorded without changing stock
+"""Why a dispensing event in a recall needs a manual check: the ledger rejected it
 (`refused`), its lot or pack may not be recalled (`lot_unknown`), or it names no patient, as for
 ward stock (`no_patient`)."""
 
@@ -360,7 +360,7 @@ def dispensings(
             captured = event(state, number)
             assert captured is not None, "an indexed event is missing from the state"
             applies: dict[Caution, bool] = {
-                "refused": not captured.binding,
+                "refused": captured.despite_hold or not captured.binding,
                 "lot_unknown": position == UNCERTAIN,
                 "no_patient": captured.tag == NO_PATIENT,
             }

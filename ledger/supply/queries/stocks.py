@@ -2,12 +2,12 @@
 
 from typing import Final, NamedTuple
 
-from ledger.schema.goods import LOT
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, total_of
-from ledger.supply.custody import holds_of_class, origin_at
-from ledger.supply.queries.inventory import Inventory, inventory_of, lots_of
+from ledger.supply.cards import card_of
+from ledger.supply.custody import holds_of_class, lot_for, origin_at
+from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, lots_of
 
 _NEVER_MS: Final = (1 << 63) - 1
 
@@ -24,6 +24,7 @@ class Stock(NamedTuple):
     amount: Amount | None
     held: Amount | None
     packed: Amount | None
+    unverified: Amount | None
 
 
 def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...]:
@@ -31,18 +32,18 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
     reader = decoded(state)
     found: dict[str, Stock] = {}
     for lot in lots_of(state, (item_class,)):
-        entry = LOT.get(reader, lot)
-        if entry is None:
-            continue
-        expires_ms = entry.expires_ms
-        sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
         for each in inventory_of(state, lot):
+            entry = lot_for(reader, lot, each.member)
+            expires_ms = None if entry is None else entry.expires_ms
+            sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
             origin = origin_at(reader, lot, each.member)
             holds = holds_of_class(reader, lot, now_ms, origin, each.member)
             unit = "" if each.amount is None else each.amount.unit
             # Locations contain no spaces, and a space sorts before any character that they can
             # contain.
             cursor = f"{sorted_ms:016x} {each.place} {'+'.join(holds)} {unit}"
+            surplus = card_of(reader, each.member, lot).unverified if each.state == IN_HAND else 0
+            unverified = total_of(surplus, unit)
             known = found.get(cursor)
             found[cursor] = (
                 Stock(
@@ -54,6 +55,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
                     each.amount,
                     each.held,
                     each.packed,
+                    unverified,
                 )
                 if known is None
                 else known._replace(
@@ -61,6 +63,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
                     amount=_sum(known.amount, each.amount),
                     held=_sum(known.held, each.held),
                     packed=_sum(known.packed, each.packed),
+                    unverified=_sum(known.unverified, unverified),
                 )
             )
     return tuple(found[cursor] for cursor in sorted(found))

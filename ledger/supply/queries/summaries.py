@@ -16,7 +16,6 @@ from ledger.schema.goods import (
     HELD_QUARANTINED,
     HELD_RECALLED,
     HELD_SUSPECT,
-    LOT,
     PRODUCT,
     SHIPMENT,
     ContainerEntry,
@@ -45,6 +44,7 @@ from ledger.supply.custody import (
     holds_on,
     is_held_by,
     item_of,
+    lot_for,
     origin_of,
 )
 from ledger.supply.histories import latest
@@ -89,7 +89,7 @@ def item_summary(state: StateReader, item: str, now_ms: int) -> ItemSummary | No
     custody = custody_of(base, item)
     if custody is None:
         return None
-    lot = LOT.get(base, custody.entry.lot) if custody.entry.lot else None
+    lot = lot_for(base, custody.entry.lot, custody.custodian, origin_of(custody.entry))
     shipment = None
     if custody.shipment is not None:
         entry = SHIPMENT.get(base, custody.shipment)

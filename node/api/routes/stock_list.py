@@ -19,7 +19,7 @@ from ledger.schema.stock import BLOCKED, NOTICE, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import gtin_of, holds_of_class, origin_at
+from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
 from ledger.supply.naming import is_product, product_name
 from ledger.supply.queries.movements import USAGE_DAYS, Days, Movements, days_in_stock, use_of
 from ledger.supply.usage import PIECE, measures, usable_until
@@ -138,7 +138,8 @@ def _lots(
     start = len(STOCKED.key(member, ""))
     found: dict[tuple[str, str], list[_Lot]] = {}
     for key, raw in state.scan(STOCKED.key(member, product_name(gtin))):
-        name, lot = key[start:].decode(), reader.read(LOT.prefix + key[start:], LOT)
+        name = key[start:].decode()
+        lot = lot_for(reader, name, member)
         assert lot is not None, "a stocked lot is missing from the state"
         if lot.gtin is None or lot.is_packaging or not (entry := PRODUCT.get(reader, lot.gtin)):
             continue
@@ -147,8 +148,9 @@ def _lots(
         if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
             holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
         for unit, in_hand, free in measures(STOCKED.decode(raw), blocked.get(name)):
-            row = (expires_ms, name, holds, in_hand, 0 if holds else free, free)
-            found.setdefault((lot.gtin, unit), []).append(row)
+            if in_hand:
+                row = (expires_ms, name, holds, in_hand, 0 if holds else free, free)
+                found.setdefault((lot.gtin, unit), []).append(row)
     return found
 
 

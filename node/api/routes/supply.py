@@ -293,7 +293,7 @@ async def list_holders(call: Call) -> LotHolders:
 
 def _holder(stock: Stock) -> Holder:
     location = (stock.place.member, stock.place.receiver, stock.place.state)
-    amounts = (stock.amount, stock.held, stock.packed)
+    amounts = (stock.amount, stock.held, stock.packed, stock.unverified)
     return Holder(*location, stock.expires_ms, stock.holds, stock.pieces, *amounts)
 
 

@@ -19,7 +19,7 @@ from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import ORDER, origin_at, origin_of
+from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
@@ -175,7 +175,7 @@ class Examiner:
 
     def _examine_lot(self, label: Scanned) -> Examined:
         name, base = label.name, decoded(self.state)
-        lot = items.lot(base, name)
+        lot = lot_for(base, name, self.organization)
         if lot is None:
             if is_lot(name) or items.product(base, label.identifier.gtin) is None:
                 message = "the ledger does not know this lot: nobody has commissioned any of it"
@@ -226,7 +226,7 @@ class Examiner:
         base, member = decoded(self.state), found.custody.custodian
         for content in () if found.container is None else found.container.contents:
             name = content.item_class
-            if lot := items.lot(base, name):
+            if lot := lot_for(base, name, member, origin_of(found.custody.entry)):
                 origin = origin_of(found.custody.entry) or origin_at(base, name, member)
                 yield from class_reasons(base, name, lot, self.now_ms, member, origin)
 

@@ -1,6 +1,7 @@
 """`medlock supply stock`, `count`, `notice` and `locate --group` against one validator."""
 
 import csv
+import time
 from pathlib import Path
 
 import pytest
@@ -32,7 +33,7 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         cli.capture("manufacturer", made, sent)
         received = events.receiving("hospital-a", [], AT_MS + 2)
         cli.capture("hospital-a", {**received, "quantityList": sent["quantityList"]})
-        given = events.dispensing("hospital-a", [], AT_MS + 3)
+        given = events.dispensing("hospital-a", [], time.time_ns() // 10**6 - 60_000)
         given["quantityList"] = [{"epcClass": names.link(LOT), "quantity": 5}]
         cli.capture("hospital-a", given, more=("--no-patient",))
         # A delivery that is on its way must not be mistaken for the surplus of a count.
@@ -47,14 +48,14 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         cli.capture("hospital-a", box)
         (pack,) = cli.delivered()
         for subject, counted, cause in (
-            (LOT, "106", "more of"),
+            (LOT, "1000", "unverified"),
             (LOT, "89", "unpack"),
             (LOT, "95 KGM", "counted in packs"),
             (LOT, "-1", "-1"),
             (names.lot(pack[3:17], "L1"), "0", "have serial numbers"),
         ):
             assert cause in cli.run("supply", "count", subject, counted, *own).err
-        assert "more of" in cli.run("supply", "count", LOT, 1, *other).err
+        assert "not_enough" in cli.run("supply", "count", LOT, 1, *other).err
         row, group, _ = cli.ok("supply", "stock", *own)["rows"]
         assert (row["id"], group["id"], row["name"]) == (f"01/{SALINE}", "313002", NAME)
         assert (row["usable"], row["on_the_way"], row["held"]) == (95, 105, 0)

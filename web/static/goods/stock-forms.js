@@ -14,12 +14,7 @@ import { amountOf, exact, lotText, quantityText, unitName, valueOf } from "./wor
  */
 
 const DAY_MS = 86_400_000;
-const LOSS = { action: "DELETE", bizStep: "decommissioning", disposition: "unknown" };
-const SURPLUS = {
-  bizStep: "receiving",
-  disposition: "returned",
-  persistentDisposition: { set: ["mismatch_quantity"] },
-};
+const COUNT = { bizStep: "stock_taking", disposition: "completeness_verified" };
 
 /**
  * A form that starts with a quantity. `limits` are further attributes of that field.
@@ -43,7 +38,7 @@ function QuantityForm({ kind, row, lot, cancel, action, limits, children }) {
   </section>`;
 }
 
-/** Captures the difference between a count and the ledger, like `supply count`. @param {Props} props */
+/** Captures a count, like `supply count`. @param {Props} props */
 export function Count(props) {
   const { session, row, lot, finish } = props;
   /** @param {{quantity: string}} values */
@@ -52,24 +47,23 @@ export function Count(props) {
     const path = `/v1/lots/${encodeURIComponent(lot.id)}/holders`;
     const known = (await session.get(`${path}?limit=1`)).lot;
     if (!known.amount || known.unit !== row.unit) throw new Problem("count.serialized");
-    const own = (await session.list(path, {}, "holders")).filter(
-      (each) => each.organization === session.wallet.organization,
+    const own = (await session.list(path, {}, "holders")).find(
+      (each) => each.organization === session.wallet.organization && each.outcome === "in hand",
     );
-    /** @param {string[]} outcomes @param {(holder: any) => number} measure */
-    const sum = (outcomes, measure = ({ amount }) => (amount ? valueOf(amount) : 0)) =>
-      own.reduce((total, each) => total + (outcomes.includes(each.outcome) ? measure(each) : 0), 0);
-    const packs = row.unit ? 0 : sum(["in hand"], (each) => each.pieces);
-    const change = exact(Number(quantity) - sum(["in hand"]) - packs);
-    if (change > exact(sum(["decommissioned", "dispensed", "exported"])))
-      throw new Problem("count.too_many");
-    const packed = sum(["in hand"], (each) => (each.packed ? valueOf(each.packed) : 0));
-    if (Number(quantity) < exact(packed + packs)) throw new Problem("count.packed");
-    if (!change) return finish(t("goods.stock.count.same"));
-    const goods = { name: lot.id, quantity: Math.abs(change), unit: row.unit };
-    const event = objectEvent(session.clockMs(), [goods], change < 0 ? LOSS : SURPLUS);
-    const [problem] = await captureEvents(session, [event]);
+    const packs = own && !row.unit ? own.pieces : 0;
+    const counted = Number(quantity);
+    if (counted < exact(packs + (own?.packed ? valueOf(own.packed) : 0)))
+      throw new Problem("count.packed");
+    const goods = { name: lot.id, quantity: counted, unit: row.unit };
+    // An EPCIS quantity cannot be zero.
+    const none = { action: "DELETE", quantityList: [{ epcClass: `https://id.gs1.org/${lot.id}` }] };
+    const event = objectEvent(session.clockMs(), counted ? [goods] : [], COUNT);
+    const [problem] = await captureEvents(session, [counted ? event : { ...event, ...none }]);
+    if (problem?.code === "supply.unverified") throw new Problem("count.too_many");
     if (problem) throw problem;
-    const values = { quantity: quantityText(goods.quantity, row.unit) };
+    const change = exact(counted - packs - (own?.amount ? valueOf(own.amount) : 0));
+    if (!change) return finish(t("goods.stock.count.same"));
+    const values = { quantity: quantityText(Math.abs(change), row.unit) };
     return finish(t(`goods.stock.count.${change < 0 ? "less" : "more"}`, values));
   }
   return html`<${QuantityForm} ...${props} action=${count} limits=${{ min: 0 }} />`;

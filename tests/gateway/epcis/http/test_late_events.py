@@ -61,12 +61,13 @@ async def test_a_recall_finds_the_patient_of_every_refused_dispensing(market: Ma
         "wrong clock": (given(PACKS[1], at_ms=2 * AT_MS), "supply.future_event"),
     }
     before = count(market)
-    for patient, (event, code) in (*refused.items(), *refused.items()):
+    for patient, (event, code) in (*refused.items(), *list(refused.items())[1:]):
         found = problem(await give(market, patient, event))
         assert found["recorded"] is True, patient
         assert code in {found["code"], None}, patient
+    assert (await give(market, "late", given(PACKS[0]))).status == 201
     assert count(market) == before + len(refused), "a resend is recorded once"
-    assert market.item(PACKS[0]).status == "active"
+    assert [market.item(each).status for each in PACKS[:2]] == ["dispensed", "active"]
 
     possibly = ["refused", "lot_unknown"]
     rows = await market.patients(recall, refused)

@@ -1,0 +1,119 @@
+"""Stock cards: a member's latest movements of a lot without serial numbers, in event time order.
+
+Two rules depend on when things happened, not on when they were reported. A count overrides all
+earlier movements, and an administration uses goods that were dispensed earlier before it uses
+stock. Each event therefore adds a line to the card, and the stock is corrected to the card's
+balance. An error declaration has the time of its event, so their lines cancel out. All quantities
+are in millionths of the lot's unit.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import LOT
+from ledger.schema.stock import CARD, CARD_LINES_MAX, Balance, CardEntry, CardLine
+from ledger.schema.supply_fields import Status
+from ledger.state import EntryReader, Overlay
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.holdings import NOWHERE, Moves, ended
+
+_BLANK: Final = CardEntry(Balance(0, 0, 0, 0, None), (), 0, 0)
+_KEPT: Final[tuple[Status, ...]] = (
+    *("dispensed", "administered", "destroyed", "decommissioned", "consumed"),
+)
+"""The final statuses of goods that a member has not passed on to another company."""
+
+
+def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
+    return CARD.get(state, member, lot) or _BLANK
+
+
+def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
+    """Returns the balance after `lines`."""
+    stock, ward, drawn = opening.stock, opening.ward, opening.drawn
+    at_ms, counted_ms = opening.at_ms, opening.counted_ms
+    for line in lines:
+        ward = max(ward + line.dispensed, 0)
+        part = max(min(ward, line.administered), -drawn)
+        ward, drawn, at_ms = ward - part, drawn + part, max(at_ms, line.at_ms)
+        if counted_ms is None or line.at_ms > counted_ms:
+            stock += line.change + part
+            if line.counted is not None:
+                stock, counted_ms = line.counted, line.at_ms
+    return Balance(stock, ward, drawn, at_ms, counted_ms)
+
+
+def with_line(card: CardEntry, new: CardLine) -> CardEntry:
+    """Returns `card` with the movements of `new`, added to any that have the same time."""
+    lines = {each.at_ms: each for each in card.lines}
+    old = lines.get(new.at_ms, CardLine(new.at_ms))
+    lines[new.at_ms] = CardLine(
+        new.at_ms,
+        old.change + new.change,
+        old.dispensed + new.dispensed,
+        old.administered + new.administered,
+        old.implied + new.implied,
+        old.counted if new.counted is None else new.counted,
+    )
+    return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
+
+
+def with_receipt(card: CardEntry, at_ms: int, count: int) -> CardEntry:
+    """Returns `card` with up to `count` of the receipts that later events implied moved to `at_ms`,
+    the time at which the goods really arrived."""
+    lines, moved = [], 0
+    for line in card.lines:
+        part = min(line.implied, count - moved) if line.at_ms > at_ms else 0
+        lines.append(replace(line, change=line.change - part, implied=line.implied - part))
+        moved += part
+    return with_line(replace(card, lines=tuple(lines)), CardLine(at_ms, moved))
+
+
+def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry) -> None:
+    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance.
+
+    Raises `Rejected` if the member would pass on goods for which there is only its own count.
+    """
+    old, entry = card_of(state, member, lot), LOT.get(state, lot)
+    assert entry is not None, "a stocked lot is missing from the state"
+    balance, unit = balance_of(card.opening, card.lines), entry.unit or ""
+    # Ward stock stays `dispensed` when it is administered, because it may be in a container.
+    drawn = balance.drawn - balance_of(old.opening, old.lines).drawn
+    moves.shift(lot, drawn, unit, ended(member, "administered"), member)
+
+    written_off, (count, loose) = ended(member, "decommissioned"), moves.after(state, lot, member)
+    if (gain := balance.stock - count) > 0:
+        found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
+        surplus = gain - found
+    else:
+        # The loss of goods that are still packed waits until they are unpacked.
+        loss = min(-gain, max(loose, 0))
+        surplus = -min(loss, card.unverified)
+        found = -loss - surplus
+    moves.shift(lot, found, unit, written_off, member)
+    moves.shift(lot, surplus, unit, NOWHERE, member)
+
+    if unverified := card.unverified + surplus:
+        places = (member, *(ended(member, status) for status in _KEPT))
+        kept = sum([moves.after(state, lot, place)[0] for place in places])
+        made = 0 if entry.amount is None else millionths(entry.amount)
+        if unverified > kept or (surplus > 0 and unverified > made):
+            raise Rejected("supply.unverified", "quantities")
+        if kept > LOT_MILLIONTHS_MAX:
+            raise Rejected("supply.amount_too_large", "quantities")
+    opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
+    card = CardEntry(opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified)
+    _check_range(card)
+    CARD.put(state, member, lot, entry=card)
+
+
+def _check_range(card: CardEntry) -> None:
+    """Rejects sums that would overflow, which goods that go back and forth can build up."""
+    sums = [card.lost, card.opening.stock, card.opening.ward, card.opening.drawn]
+    for line in card.lines:
+        sums += (line.change, line.dispensed, line.administered, line.implied)
+    if max(map(abs, sums)) > 4 * LOT_MILLIONTHS_MAX:
+        raise Rejected("supply.amount_too_large", "quantities")

@@ -1,0 +1,51 @@
+"""Stock counts, which state how much of a lot a member had at the time of the event."""
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import HOLDING, LOT
+from ledger.schema.stock import CardEntry, CardLine
+from ledger.schema.supply_fields import ClassQuantity
+from ledger.supply import cards
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.holdings import has_goods
+from ledger.supply.usage import PIECE
+
+
+def count(context: EventContext) -> None:
+    """Enters a count on the member's stock cards, or removes it for an error declaration."""
+    state, member, action = context.state, context.organization, context.action
+    for index, quantity in enumerate(action.quantities):
+        name, field, at_ms = quantity.item_class, f"quantities[{index}]", action.event_time_ms
+        lot, card = LOT.get(state, name), cards.card_of(state, member, name)
+        if lot is None or not (card.lines or has_goods(state, name, member)):
+            raise Rejected("supply.not_enough", f"{field}.amount")
+        if at_ms <= card.opening.at_ms:
+            raise Rejected("supply.count_too_old", "event_time_ms")
+        if action.declares_error:
+            lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
+            context.cards[member, name] = replace(card, lines=tuple(lines))
+        else:
+            context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
+        LOT.put(state, name, entry=replace(lot, history=context.history(name, lot.history)))
+    context.settle()
+
+
+def _counted(
+    context: EventContext, card: CardEntry, quantity: ClassQuantity, unit: str | None, field: str
+) -> CardEntry:
+    counted = 0 if context.action.action == "DELETE" else millionths(quantity.amount)
+    if unit is None:
+        raise Rejected("supply.count_unclear", f"{field}.item_class")
+    if counted and unit != quantity.amount.unit:
+        raise Rejected("supply.unit_differs", f"{field}.amount.unit")
+    if counted > LOT_MILLIONTHS_MAX:
+        raise Rejected("supply.amount_too_large", f"{field}.amount")
+    holding = HOLDING.get(context.state, quantity.item_class, context.organization)
+    counted -= (holding.pieces - holding.unnamed) * PIECE if holding and not unit else 0
+    packed = millionths(holding.packed) if holding and holding.packed else 0
+    card = cards.with_line(card, CardLine(context.action.event_time_ms, counted=counted))
+    if counted < 0 or max(cards.balance_of(card.opening, card.lines).stock, 0) < packed:
+        raise Rejected("supply.count_unclear", f"{field}.amount")
+    return card
