@@ -284,8 +284,9 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Let that member receive it, or ask the sender to void the shipment and ship to you.",
         ),
         "supply.not_sender": Explanation(
-            "The goods were shipped neither by nor to your organization.",
-            "Ask the sender or the receiver to void the shipment.",
+            "Another member shipped the goods.",
+            "Ask the sender to void the shipment. If you are its receiver, name your own GLN as "
+            "the destination.",
         ),
         "supply.not_undoable": Explanation(
             (

@@ -127,7 +127,10 @@ class Arrivals:
             raise Rejected("supply.not_in_transit")
         arrival = self._arrival(entry.shipment)
         if self._returning:
-            if context.organization not in {arrival.shipment.sender, arrival.shipment.receiver}:
+            is_receiver = (
+                context.organization == context.action.receiver == arrival.shipment.receiver
+            )
+            if arrival.shipment.sender != context.organization and not is_receiver:
                 raise Rejected("supply.not_sender")
         elif arrival.shipment.receiver != context.organization:
             raise Rejected("supply.not_receiver")

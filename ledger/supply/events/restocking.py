@@ -14,9 +14,12 @@ from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_of
+from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import RETURNED, SURPLUS
+from ledger.supply.events.vouching import break_up
 from ledger.supply.holdings import ended
+from ledger.supply.packed_amounts import containers_at
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
@@ -65,12 +68,7 @@ class Restock:
         context, found = self._context, 0
         for status in self._order:
             source = ended(context.organization, status)
-            there, loose = context.moves.after(context.state, item_class, source)
-            if status == "dispensed":
-                card = context.card(context.organization, item_class)
-                earlier = [it for it in card.lines if it.at_ms <= context.action.event_time_ms]
-                there -= balance_of(card.opening, earlier).drawn
-            part = max(min(wanted - found, there, loose), 0)
+            part = self._free(item_class, status, wanted - found)
             amount = amount_of(part, unit)
             if amount is not None:
                 tally = Tally()
@@ -80,6 +78,28 @@ class Restock:
                 self.sources[status] = None
                 found += part
         return found
+
+    def _free(self, lot: str, status: Status, wanted: int) -> int:
+        """Returns how much of the `wanted` amount can come back from the goods with `status`. Opens
+        dispensed containers as needed, since a ward returns what is left of a case."""
+        context, member = self._context, self._context.organization
+        source = ended(member, status)
+        there, loose = context.moves.after(context.state, lot, source)
+        if status != "dispensed":
+            return max(min(wanted, loose), 0)
+        card, at_ms = context.card(member, lot), context.action.event_time_ms
+        earlier = [each for each in card.lines if each.at_ms <= at_ms]
+        wanted = min(wanted, there - balance_of(card.opening, earlier).drawn)
+        opened: list[str] = []
+        for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
+            found = custody_of(context.state, item)
+            if found is not None and found.status == status and not found.holds:
+                opened += (*reversed(found.containers), item)
+                if (loose := loose + count) >= wanted:
+                    break
+        for item in opened:
+            break_up(context, item, member, status)
+        return max(min(wanted, context.moves.after(context.state, lot, source)[1]), 0)
 
     def close(self) -> None:
         """Moves the returned items from totals such as `dispensed` back into the member's stock."""

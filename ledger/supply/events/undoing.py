@@ -65,19 +65,24 @@ def undo(context: EventContext) -> int | None:
     if entry.binding and is_count(action):
         count(context)
     elif entry.binding:
-        context.guard = _Guard(context, number.number).check
-        picked = load_steps(context, number.number)
-        return_by_lot(context)
-        if not is_repeat(context):
-            _reverse(context, number.number, entry)
-        # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
-        if picked:
-            context.settle()  # Putting items back needs the counts after the reversal.
-        for container, items in picked.items():
-            put_back(context, number.number, container, items)
+        _undo_steps(context, number.number, entry)
     elif context.rule.effect == "transform":
         reverse_recording(context, number.number)
     return number.number
+
+
+def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
+    """Reverses the binding event `number`, and the unpacking that it implied."""
+    context.guard = _Guard(context, number).check
+    picked = load_steps(context, number)
+    return_by_lot(context)
+    if not is_repeat(context):
+        _reverse(context, number, entry)
+    # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
+    if picked:
+        context.settle()  # Putting items back needs the counts after the reversal.
+    for container, items in picked.items():
+        put_back(context, number, container, items)
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:

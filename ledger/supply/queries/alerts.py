@@ -16,7 +16,6 @@ from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
     EXPORT,
-    LOT,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
@@ -36,12 +35,13 @@ from ledger.schema.quality import (
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import custody_of
+from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, searched_lots
+from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
 """A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
@@ -231,9 +231,11 @@ def _expiring(view: View, after: bytes) -> Found:
 def _by_expiry(view: View, after: bytes, period_ms: range) -> Found:
     """Yields alerts for the lots in the member's stock that expire in a period, earliest first."""
     prefix, lots = STOCKED.prefix_for(view.member), []
-    for key, _ in view.state.scan(prefix):
+    for key, raw in view.state.scan(prefix):
+        if not any(total for _, total, _ in measures(STOCKED.decode(raw), None)):
+            continue
         name = key[len(prefix) :].decode("ascii")
-        lot = LOT.get(decoded(view.state), name)
+        lot = lot_for(decoded(view.state), name, view.member)
         assert lot is not None, "a stocked lot is missing from the state"
         if lot.expires_ms is not None and lot.expires_ms in period_ms and not lot.is_packaging:
             lots.append((lot.expires_ms, name))

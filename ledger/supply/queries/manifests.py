@@ -2,12 +2,11 @@
 
 A container's entry has only totals, so its contents come from the packing events in its history.
 Goods without serial numbers can be unpacked implicitly, and no event says how many. Their amounts
-therefore come from the container's entry, provided that it is unchanged since the shipping.
+therefore come from the table `PACKED_AMOUNT`.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final
 
 from ledger.schema.goods import (
     CONTAINER,
@@ -15,13 +14,14 @@ from ledger.schema.goods import (
     EVENT,
     ITEM,
     LOT,
+    PACKED_AMOUNT,
     EventEntry,
     History,
     SupplyCapture,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
-from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.amounts import amount_of
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import (
@@ -31,8 +31,6 @@ from ledger.supply.queries.trace import (
     numbers_between,
     stays_packed,
 )
-
-_KEEPS_AMOUNTS: Final = ("receive", "accept", "observe")
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -84,42 +82,28 @@ class Manifest:
         return next((each for each in numbers if is_effective(self.event(each))), self._shipping)
 
     def _load(self, container: str) -> Load:
-        items, counts, events = dict[str, None](), dict[tuple[str, str], int](), list[int]()
+        items, events = dict[str, None](), list[int]()
         emptied = self._last_emptied(container)
         for number, event in self._before(container):
             if number < emptied:
                 break
-            effect = rule_of(event).effect
-            if event.parent != container or effect not in ("pack", "unpack"):
-                continue
-            action = self._action(event)
-            if effect == "pack":
+            if event.parent == container and rule_of(event).effect == "pack":
                 events.append(number)
-                packed = (each for each in names_in(action.items) if self._is_in(each, container))
-                items |= dict.fromkeys(packed)
-            for each in action.quantities:
-                key, sign = (each.item_class, each.amount.unit), 1 if effect == "pack" else -1
-                counts[key] = counts.get(key, 0) + sign * millionths(each.amount)
-        entry = CONTAINER.get(self._state, container)
-        if entry is not None and self._is_unchanged(container):
-            counts = {
-                (each.item_class, each.amount.unit): millionths(each.amount)
-                for each in entry.loose
-                if each.amount is not None
-            }
-        amounts = (
-            ClassQuantity(lot, amount)
-            for (lot, unit), count in sorted(counts.items())
-            if count > 0 and (amount := amount_of(count, unit))
-        )
-        return Load(container, tuple(sorted(items)), tuple(amounts), tuple(events))
+                named = names_in(self._action(event).items)
+                items |= dict.fromkeys(each for each in named if self._is_in(each, container))
+        amounts = tuple(self._amounts(container)) if events else ()
+        return Load(container, tuple(sorted(items)), amounts, tuple(events))
 
-    def _is_unchanged(self, container: str) -> bool:
-        """Returns whether `container` has only been received or observed since the shipping."""
-        history = self._history(container)
-        first, last = self._shipping + 1, history.events[-1]
-        later = map(self.event, numbers_between(self._state, container, history, first, last))
-        return all(rule_of(each).effect in _KEEPS_AMOUNTS for each in later if each.binding)
+    def _amounts(self, container: str) -> Iterator[ClassQuantity]:
+        counts, end = dict[str, int](), PACKED_AMOUNT.key(container, self._shipping + 1, "")
+        for key, raw in self._state.scan(PACKED_AMOUNT.prefix_for(container)):
+            if key >= end:
+                break
+            counts[key[len(end) :].decode()] = PACKED_AMOUNT.decode(raw).number
+        for name, count in sorted(counts.items()):
+            lot = LOT.get(self._state, name)
+            if lot and (amount := amount_of(count, lot.unit or "")):
+                yield ClassQuantity(name, amount)
 
     def _is_in(self, item: str, container: str) -> bool:
         """Returns whether `item` was still packed in `container` at the time of shipping."""

@@ -418,9 +418,9 @@ class Custody(RuleBasedStateMachine):
                 last
                 and not any(self.opened.get(name) in standing for name in event.touched)
                 and self.is_intact(event)
-                and event.effect not in {"empty", "hold", "void_shipping"}
+                and event.effect not in {"empty", "hold"}
                 and not (
-                    event.effect == "receiving"
+                    event.effect in {"receiving", "void_shipping"}
                     and len({model.shipment for model in was if model is not None}) > 1
                 )
                 and not (

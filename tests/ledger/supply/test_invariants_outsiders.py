@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from ledger.schema.goods import LOT, ClaimDecide, SupplyCapture
+from ledger.schema.goods import LOT, STOCKED, ClaimDecide, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.amounts import millionths
@@ -87,7 +87,11 @@ def counted(chain: SupplyHarness, packs: dict[str, Custody]) -> Goods:
         active = IN_HAND if each.shipment is None else IN_TRANSIT
         state = active if each.status == "active" else each.status
         walked[each.entry.lot, each.custodian, None, state] += 1
-    assert +pieces == walked
+    for raw, holding in STOCKED.scan(chain.state):
+        member, name = raw.decode().split("\0")
+        walked[name, member, None, IN_HAND] -= holding.unnamed
+        walked[name, member, None, "dispensed"] += holding.unnamed
+    assert pieces == walked
     return amounts
 
 

@@ -8,7 +8,7 @@ import pytest
 from ledger.schema.goods import LotAmend
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
 
 Event = dict[str, Any]
 LOT, EXPIRY = names.lot(PRODUCT, "L1"), "2031-06-30"
@@ -57,23 +57,23 @@ async def attempts(market: Market) -> list[str]:
     return [each["kind"] for each in (await read(market.b, "/v1/supply/alerts"))["attempts"]]
 
 
-async def ship_bags(market: Market, lot: str = LOT, expiry: str = EXPIRY) -> Event:
+async def ship_bags(market: Market, lot: str = LOT) -> Event:
     shipping = events.shipping_of_amount("manufacturer", lot, "100", "", B, AT_MS)
-    await market.a.captured(events.making("manufacturer", lot, "100", "", expiry, AT_MS), shipping)
+    await market.a.captured(events.making("manufacturer", lot, "100", "", EXPIRY, AT_MS), shipping)
     return shipping
 
 
-async def deliver(market: Market, *, serialized: bool = False, expiry: str = EXPIRY) -> None:
+async def deliver(market: Market, *, serialized: bool = False) -> None:
     """Gives the hospital 10 serialized packs, or 100 bags."""
     await market.register(PRODUCT)
     if serialized:
         await market.a.captured(
-            events.commissioning("manufacturer", PACKS, "L1", expiry, AT_MS),
+            events.commissioning("manufacturer", PACKS, "L1", EXPIRY, AT_MS),
             events.shipping("manufacturer", PACKS, B, AT_MS),
         )
         await market.b.captured(events.receiving(B, PACKS, AT_MS))
     else:
-        await ship_bags(market, expiry=expiry)
+        await ship_bags(market)
         await market.b.captured(step("receive 100", 0))
 
 
@@ -154,20 +154,22 @@ async def test_a_receiver_voids_packs(market: Market) -> None:
     await deliver(market, serialized=True)
     tote = names.sscc(1, B)
     await market.b.captured(
-        events.packing(B, tote, PACKS[:3], AT_MS + 1), events.shipping(B, [tote], A, AT_MS + 2)
+        events.packing(B, tote, PACKS[:3], AT_MS + 1),
+        events.shipping(B, [tote], "manufacturer", AT_MS + 2),
     )
     for voided, held in ((PACKS[:1], 1), (PACKS[1:3], 3)):
-        void = events.shipping(B, voided, A, AT_MS + 3) | {"bizStep": "void_shipping"}
+        void = events.shipping(B, voided, "manufacturer", AT_MS + 3) | {"bizStep": "void_shipping"}
         assert await send(market.a, void) == ""
         assert await stock(market.b) == (7, held, 0)
     assert (await read(market.a, "/v1/shipments"))["items"] == []
 
 
 async def test_expiry_is_judged_at_the_time_of_use(market: Market) -> None:
-    await deliver(market, expiry="2023-11-30")
-    assert await send(market.b, step("dispense 10", 1)) == ""
+    made = events.making(B, LOT, "100", "", "2023-10-31", AT_MS - 60 * 86_400_000)
+    assert await send(market.b, made, **{"Medlock-Intake": "true"}) == ""
+    assert await send(market.b, step("dispense 10", -30 * 86_400)) == ""
     assert await attempts(market) == []
-    assert await send(market.b, step("dispense 10", 30 * 86_400)) == "supply.expired"
+    assert await send(market.b, step("dispense 10", 0)) == "supply.expired"
     assert await stock(market.b) == (0, 80, 0)
 
 
@@ -213,7 +215,9 @@ async def test_a_mistyped_expiry_date_binds_only_its_voucher(market: Market) -> 
     for client, member, expiry in ((market.b, B, "2021-06-30"), (market.third, THIRD, EXPIRY)):
         made = events.making(member, LOT, "50", "", expiry, AT_MS)
         assert await send(client, made, **{"Medlock-Intake": "true"}) == ""
-    await market.third.captured(events.shipping_of_amount(THIRD, LOT, "20", "", A, AT_MS + 1))
+    await market.third.captured(
+        events.shipping_of_amount(THIRD, LOT, "20", "", "manufacturer", AT_MS + 1)
+    )
     await market.a.captured(step("receive 20", 1))
     members = (market.a, market.b, market.third)
     assert [await stock(each) for each in members] == [(20, 0, 0), (0, 50, 0), (30, 0, 0)]

@@ -216,11 +216,12 @@ def test_unpacking_by_name_is_reversible_but_emptying_is_not(made: SupplyHarness
     )
 
 
-def test_voiding_cannot_be_reversed(made: SupplyHarness) -> None:
+def test_a_receiver_cannot_reverse_its_voiding_of_released_goods(made: SupplyHarness) -> None:
     made.ship("manufacturer", "rival", *PACKS)
-    event = made.event("object", "OBSERVE", "void_shipping", PACKS)
-    made.capture("manufacturer", event)
-    assert made.declare("manufacturer", event) == Result("supply.not_undoable", "actions[0].event")
+    event = made.event("object", "OBSERVE", "void_shipping", PACKS, receiver="rival")
+    assert made.capture("rival", event).ok
+    made.lift(PACKS[0])
+    assert made.declare("rival", event).code == "supply.not_undoable"
 
 
 def test_reversed_commissioning_can_be_repeated(chain: SupplyHarness) -> None:

@@ -145,9 +145,10 @@ def test_a_registered_product_is_taken_in_only_if_its_manufacturer_allows_it(
 def test_an_intake_cannot_change_the_expiry_of_other_goods(chain: SupplyHarness) -> None:
     assert vouch(chain, "wholesaler", A).ok
     assert vouch(chain, "rival", B, expires_ms=1).ok
-    assert alerted(chain, "wholesaler") == ["intake.contested"]
-    assert places(chain, LOT_1) == {"wholesaler": 1}
-    assert vouch(chain, "wholesaler", B, lot="L2", expires_ms=LATER_MS).ok
+    assert alerted(chain, "wholesaler") == []
+    assert chain.ship("wholesaler", "hospital", A).ok
+    assert chain.ship("rival", "hospital", B).code == "supply.expired"
+    assert vouch(chain, "wholesaler", pack("d", FOREIGN), lot="L2", expires_ms=LATER_MS).ok
     again = vouch(chain, "wholesaler", pack("c", FOREIGN), lot="L2", expires_ms=LATER_MS + 1)
     assert again.code == "supply.lot_expiry_differs"
 
@@ -373,7 +374,7 @@ def test_a_claim_hides_no_evidence_about_other_goods(chain: SupplyHarness) -> No
     assert chain.dispense("hospital", cloned, decoy).code == "supply.not_custodian"
 
 
-@pytest.mark.parametrize("spoiled", ["expiry", "unit", "export"])
+@pytest.mark.parametrize("spoiled", ["unit", "export"])
 def test_an_intake_of_a_lot_that_a_copy_spoiled_is_a_claim(
     chain: SupplyHarness, spoiled: str
 ) -> None:
@@ -386,7 +387,7 @@ def test_an_intake_of_a_lot_that_a_copy_spoiled_is_a_claim(
         return chain.event("object", "ADD", "x", [], lot=facts, quantities=amounts, vouched=True)
 
     real = intake(LATER_MS, "")
-    copy = intake(LATER_MS + (spoiled == "expiry"), "KGM" if spoiled == "unit" else "")
+    copy = intake(LATER_MS, "KGM" if spoiled == "unit" else "")
     assert chain.capture("pharmacy", copy).ok
     assert chain.capture("hospital", real).ok
     assert chain.ship("hospital", "hospital", vouched=True, **some(5, name)).ok

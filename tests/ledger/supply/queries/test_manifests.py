@@ -73,6 +73,7 @@ def test_omits_an_amount_that_was_taken_without_an_unpacking_event(chain: Shippe
     chain.ship("manufacturer", "wholesaler", CASE)
     assert chain.loads(6)[1].amounts == units(69)
     chain.receive("wholesaler", CASE)
+    chain.unpack("wholesaler", CASE)
     assert chain.loads(6)[1].amounts == units(69)
 
 
