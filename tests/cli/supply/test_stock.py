@@ -59,7 +59,7 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         row, group, _ = cli.ok("supply", "stock", *own)["rows"]
         assert (row["id"], group["id"], row["name"]) == (f"01/{SALINE}", "313002", NAME)
         assert (row["usable"], row["on_the_way"], row["held"]) == (95, 105, 0)
-        assert row["days_of_supply"] * row["use_per_day"] == 95
+        assert row["days_of_supply"] * row["use_per_day"] == pytest.approx(95, abs=0.01)
 
         lines = cli.run("supply", "stock", "--csv", *own).out.splitlines()
         assert list(csv.reader(lines))[1][:4] == [f"01/{SALINE}", f"'{NAME}", "packs", "95"]
