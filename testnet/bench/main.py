@@ -42,7 +42,7 @@ from testnet.bench.measures import (
 )
 from testnet.bench.search import search_cpu_ms
 from testnet.bench.startup import startup_ms
-from testnet.bench.stock import STOCK_LOTS, stock_list_ms
+from testnet.bench.stock import FOREIGN_LOTS, STOCK_LOTS, stock_reports_ms
 from testnet.bench.storage import bytes_per_record
 from testnet.bench.supply import (
     EVENT_ITEMS,
@@ -117,7 +117,7 @@ class Figure:
         return asdict(self) | {"met": met}
 
 
-def _time(name: str, ms: float, meter: VerificationMeter, aim: float) -> Figure:
+def _time(name: str, ms: float, meter: VerificationMeter, aim: float | None) -> Figure:
     return Figure(name, meter.in_verifications(ms), "v", aim, at_most=True, absolute=f"{ms:.1f} ms")
 
 
@@ -169,7 +169,7 @@ async def measure(
         finally:
             stop_all(testnet)
         figures += await _storage(Path(directory_name) / "storage", scale, progress)
-        figures.append(await asyncio.to_thread(stock_list))
+        figures += await asyncio.to_thread(stock_reports, int(FOREIGN_LOTS * scale))
         figures += await patient_search(Path(directory_name) / "search", scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
@@ -350,12 +350,19 @@ async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]
     ]
 
 
-def stock_list() -> Figure:
-    """Measures the time to list the stock of a member with many lots. Starts no node."""
+def stock_reports(foreign_lots: int = FOREIGN_LOTS) -> list[Figure]:
+    """Measures the time to list a member's stock and alerts, without and with `foreign_lots`
+    expired lots of another member. Starts no node."""
     # In one process, the list and the meter would slow each other down over the interpreter lock.
     with ProcessPoolExecutor(1, get_context("spawn")) as pool, VerificationMeter() as meter:
-        taken = pool.submit(stock_list_ms).result()
-    return _time(f"stock list, {STOCK_LOTS:,} lots", taken, meter, STOCK_LIST_V)
+        (stock_ms, alerts_ms), crowded = pool.map(stock_reports_ms, (0, foreign_lots))
+    others = f"with {foreign_lots:,} expired lots of others"
+    return [
+        _time(f"stock list, {STOCK_LOTS:,} lots", stock_ms, meter, STOCK_LIST_V),
+        _time(f"stock list, {others}", crowded[0], meter, STOCK_LIST_V),
+        _time(f"alerts, {STOCK_LOTS:,} lots", alerts_ms, meter, None),
+        _time(f"alerts, {others}", crowded[1], meter, None),
+    ]
 
 
 async def patient_search(path: Path, scale: float, progress: Progress) -> list[Figure]:

@@ -1,9 +1,10 @@
-"""Measures the stock list of a member with 10,000 lots, from LevelDB to the JSON response."""
+"""Measures the stock list and alerts of a member with 10,000 lots, from LevelDB to JSON."""
 
 import statistics
 import tempfile
 import time
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,7 @@ from chain.types import DAY_MS
 from client.models.stock import StockList, StockRow
 from ledger.schema.goods import (
     EVENT_COUNT,
+    HOLDING,
     LOT,
     PRODUCT,
     STOCKED,
@@ -24,8 +26,10 @@ from ledger.schema.goods import (
     ProductEntry,
 )
 from ledger.schema.stock import MOVEMENT, Change, MovementEntry
+from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.movements import USAGE_DAYS, Movements
 from ledger.supply.usage import PIECE
+from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import stock_list
 from storage import keyspace
 from storage.leveldb import LevelKeyValues
@@ -33,14 +37,16 @@ from storage.store import KnownKeys, PairsState
 from testnet.goods import names
 
 STOCK_LOTS: Final = 10_000
+FOREIGN_LOTS: Final = 100_000
 PRODUCTS: Final = 1_000
-ROUNDS: Final = 9
+ROUNDS: Final = 5
 _MEMBER, _DAY = "hospital-a", 20_000
 
 
-def stock_list_ms() -> float:
-    """Returns the median CPU time to list a member's stock, in milliseconds. This call blocks."""
-    times, known = [], KnownKeys(bits=8)
+def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
+    """Returns the median CPU times to list a member's stock and all of its alerts, in milliseconds,
+    while another member has `foreign_lots` expired lots. This call blocks."""
+    times, alert_times, known = [], [], KnownKeys(bits=8)
     known.assume_all()
     rows: list[StockRow] = []
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
@@ -49,7 +55,8 @@ def stock_list_ms() -> float:
             # The node has been running since before the first event.
             movements = Movements()
             movements.recent(PairsState(store, known), _MEMBER, _DAY * DAY_MS)
-            store.write_batch(((keyspace.STATE + key, raw) for key, raw in _entries()), sync=False)
+            entries = chain(_entries(), _foreign_entries(foreign_lots))
+            store.write_batch(((keyspace.STATE + key, raw) for key, raw in entries), sync=False)
             with store.snapshot() as reader:
                 for _ in range(ROUNDS):
                     started = time.thread_time()
@@ -58,10 +65,28 @@ def stock_list_ms() -> float:
                     )
                     msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
                     times.append((time.thread_time() - started) * 1_000)
+                    started = time.thread_time()
+                    state, more = PairsState(reader, known), stock_alerts(movements)
+                    page = alerts(state, _MEMBER, _DAY * DAY_MS, STOCK_LOTS, more=more)
+                    msgspec.json.encode(page)
+                    alert_times.append((time.thread_time() - started) * 1_000)
+                    assert page.next is None, "alerts are missing"
         finally:
             store.close()
     assert sum(row.usable for row in rows if row.id != row.group) == STOCK_LOTS, "lots are missing"
-    return statistics.median(times)
+    return statistics.median(times), statistics.median(alert_times)
+
+
+def _foreign_entries(lots: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the state entries of another member's expired lots of the same products."""
+    holding = HOLDING.encode(HoldingEntry(1, None, None, None))
+    for number in range(lots):
+        gtin = names.gtin(number % PRODUCTS)
+        name = names.lot(gtin, f"OLD{number}")
+        lot = LotEntry(gtin, (_DAY - 1) * DAY_MS, None, 1, None, 0, (), History((1,), 0))
+        yield LOT.key(name), LOT.encode(lot)
+        yield HOLDING.key(name, "hospital-b"), holding
+        yield STOCKED.key("hospital-b", name), holding
 
 
 def _entries() -> Iterator[tuple[bytes, bytes]]:

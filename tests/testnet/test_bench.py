@@ -10,7 +10,7 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter
-from testnet.bench.main import network_startup, patient_search, stock_list
+from testnet.bench.main import network_startup, patient_search, stock_reports
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -42,7 +42,7 @@ async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Pa
 
 @pytest.mark.long
 def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
-    figure = stock_list()  # It raises if the list lacks any lot.
+    figure, *_ = stock_reports(100)  # It raises if the list lacks any lot.
     assert (figure.name, figure.aim, figure.at_most) == ("stock list, 10,000 lots", 1_500, True)
 
 

@@ -53,7 +53,7 @@ def _rejections(state: DecodedState, member: str, action: SupplyCapture, rule: R
 
 def _dispensing(state: DecodedState, name: str, now_ms: int) -> SupplyCapture:
     lot = lot_of(state, name)
-    unit = "" if lot is None else lot.unit
+    unit = "" if lot is None else lot.unit or ""
     least = Amount(1, EXPONENT_MIN if unit else 0, unit)
     return SupplyCapture(
         event=_HASH,

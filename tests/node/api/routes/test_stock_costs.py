@@ -1,0 +1,76 @@
+"""Other members' goods neither hide a member's alerts nor make its reports expensive."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from chain.types import DAY_MS
+from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.movements import Movements
+from node.api.routes.stock_alerts import stock_alerts
+from node.api.routes.stock_list import stock_list
+from tests.ledger.harness import DictState
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack
+from tests.ledger.supply.quality_harness import PRODUCT, quarantine, recall, sold_to
+
+MEMBER = "hospital"
+OWN_ALERTS = ["recall.held", "recall.dispensed", "quarantine", "lot.expired", "stock.low"]
+READS_PER_RECALL_MAX = 50
+
+
+class CountingState(DictState):
+    """Counts lookups, scans and scanned entries."""
+
+    reads = 0
+
+    def get(self, key: bytes) -> bytes | None:
+        self.reads += 1
+        return super().get(key)
+
+    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        self.reads += 1
+        for pair in super().scan(prefix, after):
+            self.reads += 1
+            yield pair
+
+
+@pytest.fixture
+def chain() -> SupplyHarness:
+    chain, packs = SupplyHarness(), (pack("a"), pack("b"))
+    assert chain.commission("manufacturer", *packs, expires_ms=chain.timestamp_ms + DAY_MS).ok
+    sold_to(chain, MEMBER, *packs)
+    assert chain.dispense(MEMBER, packs[0]).ok
+    assert chain.submit("regulator-admin", recall(lot()), quarantine(PRODUCT)).ok
+    return chain
+
+
+def reads(chain: SupplyHarness) -> tuple[int, int]:
+    """Returns the reads for the stock list and for all alerts, on a node that is already warm."""
+    now_ms, movements = chain.timestamp_ms + 2 * DAY_MS, Movements()
+    movements.recent(chain.state, MEMBER, now_ms)
+    for_stock, for_alerts = CountingState(chain.state.entries), CountingState(chain.state.entries)
+    assert stock_list(for_stock, MEMBER, now_ms, movements=movements)
+    kinds: list[str] = []
+    after: bytes | None = b""
+    while after is not None:
+        found, after = alerts(for_alerts, MEMBER, now_ms, 99, after, stock_alerts(movements))
+        kinds += [each.kind for each in found]
+    assert kinds == OWN_ALERTS
+    return for_stock.reads, for_alerts.reads
+
+
+def test_expired_lots_of_other_members_are_not_read(chain: SupplyHarness) -> None:
+    before, expires_ms = reads(chain), chain.timestamp_ms + DAY_MS
+    for name in map(str, range(50)):
+        assert chain.commission("manufacturer", pack(name), lot=name, expires_ms=expires_ms).ok
+    assert reads(chain) == before
+
+
+def test_recalls_of_other_goods_hide_no_alert(chain: SupplyHarness) -> None:
+    for_stock, for_alerts = reads(chain)
+    others = [recall(lot(name, RIVALS), name=name) for name in map(str, range(330))]
+    for each in others:
+        assert chain.submit("rival-admin", each).ok
+    crowded = reads(chain)
+    assert crowded[0] == for_stock
+    assert crowded[1] <= for_alerts + len(others) * READS_PER_RECALL_MAX
