@@ -321,8 +321,8 @@ class DerivedLots(AboutGoods, frozen=True):
 
 class RecallDetails(AboutGoods, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if the quantities in `progress` and
-    `distribution` are incomplete, because the recall has too many lots or units of measure.
+    from recalled goods, up to a limit. `cut` is true if `outcomes`, `progress` or
+    `distribution` is incomplete, because the recall has too many lots or units of measure.
     `scope` has all recalled packs, lots and products, including other packaging levels.
 
     `distribution` divides the recalled goods by where they are now, counting each only once. Goods

@@ -2,6 +2,7 @@
 
 import json
 import re
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -522,7 +523,7 @@ def figure(page: Page, title: str) -> Locator:
 
 
 def test_plays_the_day_in_the_pharmacy_of_the_supply_guide(
-    devices: Devices, consortium: Consortium
+    devices: Devices, consortium: Consortium, tmp_path: Path
 ) -> None:
     day, page, started = Day(), devices.open("demo-pharmacist", "goods/scan"), time.gmtime().tm_yday
     menu, label, file, button, announced = day.step(1)
@@ -548,8 +549,10 @@ def test_plays_the_day_in_the_pharmacy_of_the_supply_guide(
     expect(delivery.locator("h3")).to_contain_text(mark)
     expect(delivery.locator("[data-title=Expected]")).to_have_text(missing)
 
-    (command,) = day.step(3)
-    _, *arguments, _, who = (ROOT / each if "/" in each else each for each in command.split())
+    dating, _, command = day.step(3)[0].partition(" medlock ")
+    (tmp_path / "configs").symlink_to(ROOT / "configs")
+    subprocess.run(["/bin/sh", "-c", dating], cwd=tmp_path, check=True)
+    *arguments, _, who = (tmp_path / each if "." in each else each for each in command.split())
     consortium.do(str(who), *arguments)
 
     menu, search, days, chart = day.step(4)
