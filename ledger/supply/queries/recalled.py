@@ -275,7 +275,7 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - 
                 _add(figures.held, each.pieces, each.amount)
             elif each.state in TO_PATIENTS:
                 _add(figures.dispensed, each.pieces, each.amount)
-        for member in set(_dispensers(state, lot)):
+        for member in dict.fromkeys(_dispensers(state, lot)):
             if count := sum(1 for _ in indexed(state, DISPENSING, lot, member)):
                 found.setdefault(member, _Figures()).dispensings += count
     result = []

@@ -38,6 +38,7 @@ from ledger.schema.supply_fields import (
     NESTED_LEVELS_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
+    RECALLED_MAX,
     UNITS_MAX,
     Amount,
     ClassQuantity,
@@ -210,7 +211,10 @@ class LargeChain(SupplyHarness):
         scope = [each.item_class for each in inside.contents] if inside else []
         recall = rng.choice(self.recalls)
         totals = tuple(Amount(*LARGEST_AMOUNT, unit) for unit in UNITS[:UNITS_MAX])
-        yield "regulator-admin", quality.recall(*scope or [rng.choice(self.lots)], name=name)
+        yield (
+            "regulator-admin",
+            quality.recall(*scope[:RECALLED_MAX] or [rng.choice(self.lots)], name=name),
+        )
         yield f"{BUYER}-admin", RecallAcknowledge(person(recall), totals, totals, 10**12, 10**12)
         yield "regulator-admin", quality.closing(recall, lift=rng.random() < 0.5)
         yield admin, quality.quarantine(subject)
