@@ -143,13 +143,12 @@ function Stock({ session, lots }) {
   const load = useLoad(async () => {
     const rows = [];
     for (const lot of lots) {
-      const holders = await holdersOf(session, lot)
-        .catch((error) => {
-          if (![400, 404].includes(error.status)) throw error;
-          // The ledger accepts names that no label could have. They must not hide the other lots.
-          rows.push([goodsName(lot), "–", "–", t("goods.recall.not_counted")]);
-          return [];
-        });
+      const holders = await holdersOf(session, lot).catch((error) => {
+        if (![400, 404].includes(error.status)) throw error;
+        // The ledger accepts names that no label could have. They must not hide the other lots.
+        rows.push([goodsName(lot), "–", "–", t("goods.recall.not_counted")]);
+        return [];
+      });
       for (const each of holders) {
         const holder = each.receiver ?? (each.outcome === "in hand" && each.organization);
         if (holder !== session.wallet.organization) continue;

@@ -21,7 +21,9 @@ function AllRecalls({ session }) {
   const card = (/** @type {any} */ { id, recall, state }) =>
     html`<article class="card">
       <h2>
-        <a href=${href("goods/recalls", { id })}>${recall.scope.map(goodsName).join(", ")}${recall.named > recall.scope.length && ", …"}</a>
+        <a href=${href("goods/recalls", { id })}
+          >${recall.scope.map(goodsName).join(", ")}${recall.named > recall.scope.length && ", …"}</a
+        >
       </h2>
       <p>${headline(session, recall)}</p>
       <p>
