@@ -10,6 +10,7 @@ from client.errors import CommitRejected, UsageError
 from client.scanned import Scanned
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
+from ledger.supply.naming import gtin_of
 from ledger.supply.quality.recalls import NAMED_MAX
 
 
@@ -22,6 +23,10 @@ async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ..
             "recall.scope_size",
             f"a recall names 1 to {NAMED_MAX:,} packs, lots or products, not {len(scope):,}",
             "list the goods, and divide a longer list among several recalls",
+        )
+    if other := next((each for each in scope if gtin_of(each) is None), None):
+        raise UsageError(
+            "recall.no_gtin", f"{other} has no GTIN", "name the packs or lots that it contains"
         )
     return scope
 

@@ -144,6 +144,8 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.receive("hospital", two).ok
     assert chain.pack("hospital", "urn:tote", two).ok
     assert chain.dispense("hospital", two).ok
+    assert chain.capture("hospital", chain.event("transformation", None, "x", binding=False)).ok
+    chain.recall(pack("faulty"))
     assert chain.commission("manufacturer", pack("sold")).ok
     assert chain.ship("manufacturer", None, pack("sold")).ok
     assert chain.commission("hospital", pack("sold"), vouched=True).ok

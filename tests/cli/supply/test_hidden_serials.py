@@ -1,11 +1,13 @@
 """Hidden serial numbers: only members with the product key can track a pack by its label."""
 
 import json
+import asyncio
 from typing import Any
 
 import pytest
 
 from client.transport import Request, Response, Transport
+from client.wallet_client import connect
 from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
@@ -234,3 +236,22 @@ def test_one_recall_takes_many_lots_and_hidden_serial_numbers(cli: SupplyCommand
     recall("close", opened, "--lift")
     assert recall("show", opened)["recall"]["unreleased"] == 0
     assert not holds(packs[0])
+
+
+def test_python_api_recalls_serial_numbers_that_are_not_commissioned_yet(
+    cli: SupplyCommands, supply_node: tuple[Any, Any, str]
+) -> None:
+    wallet = load_wallet(cli.path / "wallets" / f"{ADMINISTRATOR}.wallet", b"secret")
+    packs = [f"(01){HIDDEN}(21)LATER{number}" for number in range(30)]
+
+    async def recall() -> str:
+        async with connect(supply_node[2], wallet, cli.path / "genesis.json") as client:
+            return (await client.open_recall(packs, "II", idempotency_key="Z-1")).hex()
+
+    opened = asyncio.run(recall())
+    assert asyncio.run(recall()) == opened
+    assert len(cli.ok("supply", "recall", "show", opened, "--as", "regulator")["scope"]) == 30
+    verdict = cli.run("supply", "verify", packs[0], "--as", "wholesaler", "--json").document
+    assert "recalled" in [each["code"] for each in verdict["findings"]]
+    for command in ("locate", "trace"):
+        cli.ok("supply", command, packs[0], "--as", "wholesaler")

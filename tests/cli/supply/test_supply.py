@@ -473,7 +473,7 @@ def test_interrupted_recall_is_shown_as_incomplete_and_can_be_resumed(
     command = ("supply", "recall", "open", lot, "--class", "I")
     with monkeypatch.context() as patch:
         patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
-        patch.setattr("cli.supply.quality._cover_the_rest", interrupt)
+        patch.setattr("cli.supply.quality.complete_recall", interrupt)
         assert cli.run(*command, "--as", "manufacturer-administrator").code == 130
     recalls = cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
     (partial,) = (each["id"] for each in recalls if each["recall"]["scope"] == [lot])
@@ -620,7 +620,7 @@ def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> N
         (("locate", "pack"), "identifier.not_a_uri"),
         (("trace", "urn:epc:id:sgtin:1.2.3"), "identifier."),
         (("excursion", "dispose", f"01/{PRODUCT}/10/L1", "release"), "identifies a lot"),
-        (("recall", "open", f"01/{PRODUCT}/21/1", "--class", "I"), "identifies a single item"),
+        (("recall", "open", "urn:example:bag", "--class", "I"), "has no GTIN"),
         (("recall", "show", "12"), "32 hex digits"),
         (("recall", "close", "x" * 32), "expected hex digits"),
         (("product", "register", "123"), "invalid GTIN"),

@@ -5,6 +5,9 @@ from typing import Any
 import pytest
 
 from ledger.schema.goods import EXPORT, SupplyCapture
+from ledger.schema.stock import UNNAMED
+from ledger.schema.supply_fields import LotFacts
+from ledger.state import decoded
 from ledger.supply.naming import packaging_levels
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings, progress_of
@@ -153,3 +156,29 @@ def test_a_recording_and_a_second_use_can_be_reversed(chain: SupplyHarness) -> N
     assert chain.submit(MAKER, recall(PACKS[2])).ok
     third = mixing(chain, PACKS[2], "urn:example:bag:3")
     assert chain.capture("hospital", third).code == "supply.recalled"
+
+
+def test_a_recording_reaches_outputs_that_are_commissioned_later(chain: SupplyHarness) -> None:
+    output = pack("1", RIVALS)
+    event = mixing(chain, PACKS[2], output, binding=False, lot=LotFacts("L1", None))
+    assert chain.capture("rival", event).ok
+    assert chain.commission("rival", output).ok
+    assert chain.submit(MAKER, recall(lot())).ok
+    assert chain.ship("rival", "hospital", output).code == "supply.recalled"
+
+
+def test_an_additive_named_by_lot_leaves_the_stock(chain: SupplyHarness) -> None:
+    assert chain.commission("rival", pack("1", RIVALS), pack("2", RIVALS)).ok
+    sold_to(chain, "hospital", pack("1", RIVALS), pack("2", RIVALS), manufacturer="rival")
+    additive = lot("L1", RIVALS)
+    first, second = (
+        mixing(chain, PACKS[2], BAG, quantities=quantities((additive, 1, 0, ""))) for _ in range(2)
+    )
+    assert chain.capture("hospital", first).ok
+    assert chain.declare("hospital", first).ok
+    assert chain.capture("hospital", second).ok
+    unnamed = UNNAMED.get(decoded(chain.state), "hospital", additive)
+    assert unnamed is not None
+    assert unnamed.used == 1_000_000
+    assert chain.submit("rival-admin", recall(additive)).ok
+    assert chain.dispense("hospital", BAG).code == "supply.recalled"
