@@ -115,13 +115,15 @@ class UnnamedEntry(Record, frozen=True):
 
     `counted` is how many of these packs are included in the member's usage. It can be less than
     `dispensed` plus `administered`, because one pack can be reported as both. `twice` counts the
-    packs that were reported as both by serial number. All are in millionths of a pack.
+    packs that were reported as both by serial number. `consumed` packs went into transformations.
+    All are in millionths of a pack.
     """
 
     dispensed: Unsigned
     administered: Unsigned
     counted: Unsigned
     twice: Unsigned = 0
+    consumed: Unsigned = 0
 
 
 UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))

@@ -139,7 +139,8 @@ def _count_unnamed(
     left = sum([each.pieces * PIECE for each in holdings_of(state, lot, member)])
     left += packs("decommissioned") + packs("destroyed")
     dispensed = known.dispensed - max(packs("administered") - known.twice, 0)
-    counted = min(max(dispensed, known.administered - packs("dispensed"), 0), left)
+    given = max(dispensed, known.administered - packs("dispensed"), 0)
+    counted = min(given + known.consumed, left)
     UNNAMED.put(state, member, lot, entry=replace(known, counted=counted))
     journal.add(member, lot, "dispensed", {"": counted - known.counted})
     if holding := HOLDING.get(state, lot, member):
@@ -305,6 +306,7 @@ class Moves:
                 min(max(known.administered + given.get("administered", 0), 0), COUNT_MAX),
                 known.counted,
                 max(known.twice + twice, 0),
+                min(max(known.consumed + given.get("consumed", 0), 0), COUNT_MAX),
             )
             _count_unnamed(state, journal, member, lot, entry)
 

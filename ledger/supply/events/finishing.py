@@ -38,8 +38,8 @@ def finish(context: EventContext) -> None:
         _check_dispenser(context)
     given = finish_all(context, rule.status, rule.before)
     if rule.who == "dispenser":
-        add_dispensing(context, _sum(given, _by_lot(context)))
-        _use_by_lot(context, 1)
+        add_dispensing(context, _sum(given, by_lot(context)))
+        use_by_lot(context, 1)
 
 
 def use(context: EventContext) -> None:
@@ -59,7 +59,7 @@ def use(context: EventContext) -> None:
     context.each_subject(take)
     context.check_lots(len(used.classes()))
     used.add(observe_amounts(context, check_held=True).contents())
-    add_dispensing(context, _sum(used, _by_lot(context)))
+    add_dispensing(context, _sum(used, by_lot(context)))
 
 
 def reverse_use(context: EventContext, number: int) -> None:
@@ -77,10 +77,10 @@ def reverse_use(context: EventContext, number: int) -> None:
 
     context.each_subject(put_back)
     used.add(context.amounts(check_held=False).contents())
-    remove_dispensing(context, number, _sum(used, _by_lot(context)))
+    remove_dispensing(context, number, _sum(used, by_lot(context)))
 
 
-def _by_lot(context: EventContext) -> Tally:
+def by_lot(context: EventContext) -> Tally:
     """Returns the quantities that the event dispenses by lot number alone, from lots whose packs
     have serial numbers. The ledger cannot tell which packs these are."""
     given = Tally()
@@ -90,10 +90,10 @@ def _by_lot(context: EventContext) -> Tally:
     return given
 
 
-def _use_by_lot(context: EventContext, sign: int) -> None:
+def use_by_lot(context: EventContext, sign: int) -> None:
     """Adds packs that the event dispenses without serial numbers to those that have left the
     stock, or subtracts them if `sign` is -1."""
-    given = _by_lot(context)
+    given = by_lot(context)
     for lot, count in given.amounts.items():
         if not given.units[lot]:
             context.moves.unnamed[lot] = {context.rule.status: sign * count}
@@ -229,8 +229,8 @@ def reverse_finish(context: EventContext, number: int, before: Status) -> None:
     `destroyed`. The goods get back the status `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
-        remove_dispensing(context, number, _sum(restored, _by_lot(context)))
-        _use_by_lot(context, -1)
+        remove_dispensing(context, number, _sum(restored, by_lot(context)))
+        use_by_lot(context, -1)
 
 
 def restore_all(context: EventContext, status: Status, before: Status) -> Tally:

@@ -214,8 +214,7 @@ class _Steps:
                 repeats = is_late or (is_active and receiver is None)
             case "transform":
                 # A pharmacy draws from one vial for several preparations.
-                role = organization_of(context.state, context.organization).role
-                repeats = found.entry.status == "consumed" and role in DISPENSER_ROLES
+                repeats = found.entry.status == "consumed" and _is_compounding(context)
             case _:
                 is_write_off = self._effect == "finish" and rule.held and not action.quantities
                 repeats = is_write_off and found.status == rule.status
@@ -423,13 +422,21 @@ def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
     return is_there and _has_expiry(context, item_class)
 
 
+def _is_compounding(context: EventContext) -> bool:
+    """Returns True for a transformation by a hospital, clinic or pharmacy."""
+    if context.rule.effect != "transform":
+        return False
+    return organization_of(context.state, context.organization).role in DISPENSER_ROLES
+
+
 def _is_given_by_lot(context: EventContext, item_class: str) -> bool:
-    """Returns True if the event dispenses from a lot without giving serial numbers, although the
+    """Returns True if the event uses packs of a lot without giving serial numbers, although the
     member's past, current and incoming goods of that lot all have serial numbers.
 
     The ledger cannot tell which pack was used, so the event changes only the stock figure.
     """
-    if context.rule.who != "dispenser" or context.action.parent is not None:
+    is_use = context.rule.who == "dispenser" or _is_compounding(context)
+    if not is_use or context.action.parent is not None:
         return False
     places = (location_of(context.organization, status) for status in get_args(Status))
     found = [HOLDING.get(context.state, item_class, place) for place in places]

@@ -10,21 +10,27 @@ reaches only goods that the member made, or else anyone could have another membe
 
 from ledger.schema.goods import EVENT, LOT, RECORDED_LINKS, RECORDED_OUTPUT, LinksEntry, NumberEntry
 from ledger.supply.custody import item_of, lot_of
-from ledger.supply.events.commissioning import make, uncommission
+from ledger.supply.events.commissioning import class_of, make, uncommission
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.finishing import finish_all, recorded_lot, restore_all, stated
+from ledger.supply.events.finishing import (
+    by_lot,
+    finish_all,
+    recorded_lot,
+    restore_all,
+    stated,
+    use_by_lot,
+)
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
 from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
-from ledger.supply.tallies import Tally
 
 
 def transform(context: EventContext) -> None:
     """Consumes the inputs of an event and commissions its outputs."""
     used = finish_all(context, "consumed", before=("active",)).classes()
-    used += _used_again(context)
+    used += _use_skipped(context, 1)
     context.settle()
     action = context.action
     made = make(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
@@ -42,17 +48,18 @@ def reverse_transformation(context: EventContext) -> None:
     )
     context.settle()
     used = restore_all(context, "consumed", "active").classes()
-    _link(context, used + _used_again(context), made + _recorded_lots(context), -1)
+    _link(context, used + _use_skipped(context, -1), made + _recorded_lots(context), -1)
 
 
-def _used_again(context: EventContext) -> list[str]:
-    """Checks the inputs that an earlier transformation has already taken out of the stock, adds the
-    event to their histories, and returns their lots."""
-    used, skipped = Tally(), context.skipped
+def _use_skipped(context: EventContext, sign: int) -> list[str]:
+    """Handles the inputs whose status does not change, and returns their lots: packs that are named
+    only by lot, and vials that were opened earlier. A `sign` of -1 reverses that."""
+    use_by_lot(context, sign)
+    used, skipped = by_lot(context), context.skipped
 
     def draw(item: str) -> None:
         if item in skipped and (entry := context.known(item)).status == "consumed":
-            if not context.action.declares_error:
+            if sign > 0:
                 context.check_free(item, entry)
             context.tally(item, entry, used)
             context.write(item, entry)
@@ -106,6 +113,8 @@ def _output_lot(context: EventContext, name: str) -> str:
     state, member = context.state, context.organization
     item = item_of(state, name)
     lot = name if is_class(name) else "" if item is None or item.status == "undone" else item.lot
+    if not lot and (gtin := gtin_of(name)) is not None:
+        lot = class_of(gtin, context.action.lot)
     if gtin_of(lot) is not None:
         if manufacturer_of_class(state, lot) == member:
             return lot

@@ -28,7 +28,7 @@ from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, 
 
 STEPS: Final[Mapping[StepCode, str]] = {
     "report": "lock the goods away, do not send them back, and tell your quality officer now",
-    "follow_recall": "take the whole lot out of stock, and follow the recall",
+    "follow_recall": "take the recalled goods out of stock, and follow the recall",
     "dispose": "take the pack out of stock for disposal, and use another",
     "await_manufacturer": (
         "store the goods apart, at the right temperature, and ask the manufacturer"

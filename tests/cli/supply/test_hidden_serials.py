@@ -1,7 +1,7 @@
 """Hidden serial numbers: only members with the product key can track a pack by its label."""
 
-import json
 import asyncio
+import json
 from typing import Any
 
 import pytest

@@ -59,10 +59,12 @@ async function draftOf(session, { gtin, lots, serials }) {
   const codes = lots.match(/\S+/g)?.map((lot) => `${product}(10)${lot}`) ?? [];
   const found = [];
   for (const serial of new Set(serials.match(/\S+/g))) {
-    const { id, findings } = await verdictOn(session, `${product}(21)${serial}`);
+    const { id, item, findings } = await verdictOn(session, `${product}(21)${serial}`);
     if (findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
-    if (!id) throw new Problem("item.unknown");
-    found.push(await session.get(`/v1/lots/${encodeURIComponent(id)}/outcomes`));
+    // The node hashes a hidden serial number only if it knows the pack.
+    if (!id && (await session.get(`/v1/products/${gtin.padStart(14, "0")}`)).product.seals)
+      throw new Problem("item.unknown");
+    found.push(await session.get(`/v1/lots/${encodeURIComponent(id ?? item)}/outcomes`));
   }
   if (!codes.length && !found.length) codes.push(product);
   for (const code of new Set(codes)) {

@@ -179,6 +179,6 @@ def test_an_additive_named_by_lot_leaves_the_stock(chain: SupplyHarness) -> None
     assert chain.capture("hospital", second).ok
     unnamed = UNNAMED.get(decoded(chain.state), "hospital", additive)
     assert unnamed is not None
-    assert unnamed.used == 1_000_000
+    assert unnamed.counted == 1_000_000
     assert chain.submit("rival-admin", recall(additive)).ok
     assert chain.dispense("hospital", BAG).code == "supply.recalled"
