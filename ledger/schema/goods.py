@@ -657,10 +657,16 @@ class ShareEntry(Record, frozen=True):
     shared_ms: Milliseconds
 
 
+class PackedInEntry(Record, frozen=True):
+    """A container that holds goods without serial numbers."""
+
+    container: Item
+
+
 class IndexedEntry(Record, frozen=True):
     """A container's rows in the `packed-in/` table: one for each of `lots`, all at one `place`."""
 
-    place: Annotated[str, Meta(max_length=200)]
+    place: Item
     generation: Unsigned
     lots: Annotated[tuple[LotName, ...], Meta(max_length=LOTS_MAX)]
 
@@ -746,7 +752,7 @@ UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + te
 """The quantities of each lot that the ledger moved into a member's stock because the member used
 them while they were still in transit. The member may yet send a late receiving event for them."""
 PACKED_IN: Final = Table(
-    "packed-in/", NumberEntry, terminated("class") + terminated("place") + text("filling")
+    "packed-in/", PackedInEntry, terminated("class") + terminated("place") + text("filling")
 )
 """The containers that hold some of a lot without serial numbers, at any depth, by the member or
 container that has them."""

@@ -8,6 +8,7 @@ update the items inside, so they stay under the old filling until they move.
 
 from collections import deque
 from collections.abc import Iterator
+from hashlib import sha256
 from typing import Final
 
 from ledger.schema.goods import (
@@ -18,7 +19,7 @@ from ledger.schema.goods import (
     SHIPMENT,
     ContainerEntry,
     IndexedEntry,
-    NumberEntry,
+    PackedInEntry,
 )
 from ledger.state import Meter, Overlay
 from ledger.supply.custody import container_of, item_of
@@ -27,7 +28,6 @@ from ledger.supply.tallies import Tally
 
 _ROW_COST: Final = 8
 """The work of reading or writing a row of the index, relative to one lot in a container's entry."""
-_LISTED: Final = NumberEntry(0)
 
 
 def incoming(member: str) -> str:
@@ -42,10 +42,10 @@ def containers_at(state: Overlay, lot: str, place: str) -> Iterator[tuple[str, i
     while waiting:
         above, place = waiting.popleft()
         prefix, has_rows = PACKED_IN.prefix_for(lot, place), False
-        for key, _ in state.scan(prefix, PACKED_IN):
+        for key, row in state.scan(prefix, PACKED_IN):
             _meter(state).spend(_ROW_COST)
             filling, has_rows = key[len(prefix) :].decode(), True
-            item = filling.partition(" ")[0]
+            item = row.container
             container = container_of(state, item)
             if filling != _filling(item, container.generation):
                 waiting.append((place, filling))
@@ -84,18 +84,20 @@ def keep_filling(state: Overlay, item: str, container: ContainerEntry) -> None:
         INDEXED.put(state, item, entry=None)
 
 
-def _rows(item: str, entry: IndexedEntry | None) -> dict[bytes, None]:
+def _rows(item: str, entry: IndexedEntry | None) -> dict[bytes, PackedInEntry]:
     if entry is None:
         return {}
     filling = _filling(item, entry.generation)
-    return dict.fromkeys(PACKED_IN.key(lot, entry.place, filling) for lot in entry.lots)
+    return {PACKED_IN.key(lot, entry.place, filling): PackedInEntry(item) for lot in entry.lots}
 
 
-def _replace_rows(state: Overlay, before: dict[bytes, None], after: dict[bytes, None]) -> None:
+def _replace_rows(
+    state: Overlay, before: dict[bytes, PackedInEntry], after: dict[bytes, PackedInEntry]
+) -> None:
     for key in before | after:
         if (key in before) != (key in after):
             _meter(state).spend(_ROW_COST)
-            state.write(key, PACKED_IN, _LISTED if key in after else None)
+            state.write(key, PACKED_IN, after.get(key))
 
 
 def _place(state: Overlay, item: str) -> str:
@@ -111,7 +113,8 @@ def _place(state: Overlay, item: str) -> str:
 
 
 def _filling(item: str, generation: int) -> str:
-    return f"{item} {generation}"  # No item or stock location has a space in its name.
+    # Two names would not fit in a state key. The "#" tells a filling from a stock location.
+    return "#" + sha256(f"{item} {generation}".encode()).hexdigest()
 
 
 def _meter(state: Overlay) -> Meter:
