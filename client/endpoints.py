@@ -125,6 +125,7 @@ STOCK: Final = Endpoint("/v1/stock", stock.StockList)
 GROUP_STOCK: Final = Endpoint("/v1/stock/{group}", stock.GroupStock)
 NOTICES: Final = Listing("/v1/notices", stock.Notice)
 WAITING: Final = Listing("/v1/supply/waiting", supply.WaitingEvent, GoodsPage)
+"""Only a node with a gateway serves this endpoint."""
 SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)
 
 # The node

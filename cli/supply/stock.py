@@ -4,6 +4,7 @@ import csv
 import datetime as dt
 import io
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, Final, get_args
 
 import click
@@ -132,7 +133,7 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         "disposition": "completeness_verified",
         "quantityList": [goods],
     }
-    done = await capture_file(session, msgspec.json.encode(event), options)
+    done = await capture_file(session, msgspec.json.encode(event), replace(options, final=True))
     difference = (counted - _in_hand(before, session.wallet.organization)) / PIECE
     text = "the count agrees with the ledger"
     if difference:

@@ -38,7 +38,7 @@ from ledger.supply.naming import (
 from ledger.supply.outcomes import outcomes_of
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
-from ledger.supply.queries.items import event
+from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.usage import PIECE
 
@@ -276,7 +276,8 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - 
             elif each.state in TO_PATIENTS:
                 _add(figures.dispensed, each.pieces, each.amount)
         for member in dict.fromkeys(_dispensers(state, lot)):
-            if count := sum(1 for _ in indexed(state, DISPENSING, lot, member)):
+            entries = (event(state, it) for it, _ in indexed(state, DISPENSING, lot, member))
+            if count := sum(1 for it in entries if it and not is_replaced(state, it)):
                 found.setdefault(member, _Figures()).dispensings += count
     result = []
     for name, acknowledgment in answers.items():
@@ -383,7 +384,7 @@ def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEn
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
     if captured.binding or twin is None or (accepted := event(state, twin.number)) is None:
         return False
-    if accepted.facts == captured.facts:
+    if is_replaced(state, captured):
         return True  # This holds even if its lot was still unknown, or the event has been reversed.
     following = islice(indexed(state, index, lot, member, twin.number - 1), 1)
     is_listed = twin.number in dict(following)

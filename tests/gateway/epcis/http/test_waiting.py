@@ -72,6 +72,8 @@ async def test_early_events_take_effect_and_count_once(market: Market) -> None:
     recall = await market.recall(LOT)
     (row,) = await market.patients(recall, ["Ann"])
     assert (row["patient"], row["dispensing"]["cautions"]) == ("Ann", [])
+    progress = (await read(market, f"recalls/{recall}"))["progress"]
+    assert sum(each["dispensings"] for each in progress) == 1
     assert (await give(market, "Ann", given(ONE) | DECLARED)).status == 201
     assert await market.patients(recall, ["Ann"]) == []
 
