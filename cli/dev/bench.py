@@ -49,6 +49,7 @@ from client.transport import Transport
     help="Benchmark only the search for a recall's patients among this many patients.",
 )
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
+@click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option(
     "--bundle",
     "bundles",
@@ -72,21 +73,26 @@ def bench(  # noqa: PLR0913 - one parameter per option
     entries_to: int | None,
     recall_among: int | None,
     startup: bool,
+    truckload: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
-    from testnet.bench.main import measure, network_startup  # noqa: PLC0415 - help must be instant
-    from testnet.bench.plots import write_plots  # noqa: PLC0415
+    from testnet.bench.main import measure, network_startup, truckload_figures  # noqa: PLC0415
+    from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
     from testnet.bench.recall import measure_recall  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    chosen = startup, recall_among, entries_to, resources_to, grow_to or items_to or bundles
-    if sum(map(bool, chosen)) > 1 or (plots and (startup or recall_among or entries_to)):
+    unplotted = startup, truckload, recall_among, entries_to
+    chosen = *unplotted, resources_to, grow_to or items_to or bundles
+    if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
     if recall_among is not None:
         report = {"figures": [it.document() for it in measure_recall(recall_among, print_progress)]}
+    elif truckload:
+        figures = asyncio.run(truckload_figures(scale, print_progress))
+        report = {"figures": [each.document() for each in figures]}
     elif startup:
         report = {"figures": [network_startup(print_progress).document()]}
     elif entries_to is not None:

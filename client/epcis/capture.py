@@ -237,9 +237,9 @@ async def read_document(
 
 async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
     """Raises `CaptureFailed` ahead of `capture_events` if an event is too large, or needs a
-    product key that the wallet lacks."""
+    product key that the wallet lacks. To answer quickly, it checks only the first events."""
     try:
-        await _transactions(ledger, events)
+        await _prepare(ledger, events[:EVENTS_MAX])
     except CaptureFailed as failure:
         failure.recorded = await _substitute(ledger, events, failure.code)
         raise

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from client.epcis.events import Action, Event, EventType, Quantity, SensorReport, Typed
 from client.epcis.keys import Identifier, Kind
+from client.epcis.readings import summarized
 from client.epcis.vocabulary import BIZ_STEPS, DISPOSITIONS, SENSOR_ALERTS
 from client.fhir_json import canonical
 from ledger.ids import device_name
@@ -34,7 +35,6 @@ from ledger.schema.supply_fields import (
     LOT_NUMBER_CHARACTERS_MAX,
     NAMES_MAX,
     QUANTITIES_MAX,
-    READINGS_MAX,
     Amount,
     ClassQuantity,
     EventKind,
@@ -43,7 +43,7 @@ from ledger.schema.supply_fields import (
     Reading,
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_movement, rule_of
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
 T = TypeVar("T")
@@ -97,8 +97,8 @@ def capture_of(
     to the keys that hide their serial numbers, and `tag` is the opaque patient tag of a dispensing.
 
     The ledger cannot represent oversized names or amounts, a lot or product without a quantity, an
-    expiry without a lot, a shipment to two receivers, or a temperature without a unit. In a
-    `binding` event, such data raises `InvalidMessage`. In a recording, it is omitted.
+    expiry without a lot, or a shipment to two receivers. In a `binding` event, such data
+    raises `InvalidMessage`. In a recording, it is omitted.
     """
     names, quantities = _items(event)
     devices = tuple(each for each in names if _is_device(event, each))
@@ -131,13 +131,15 @@ def capture_of(
         lot=or_default(lambda: _lot(event), None),
         receiver=or_default(lambda: receiver_of(event, parties), None),
         devices=or_default(lambda: _devices(devices), ()),
-        readings=or_default(lambda: _readings(event), ()),
+        readings=(),
         tag=tag,
         content=content,
     )
     if action.step == "void_shipping":
         shipper = or_default(lambda: _member_among(event.sources, parties), None)
         action = replace(action, shipper=shipper)
+    is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
+    action = replace(action, readings=_readings(event, is_optional=is_optional))
     is_report = bool(action.readings) or verdict_of(action) == "hold"
     if binding and is_report and rule_of(action).who in {"custodian", "party"}:
         quantities = _or_unspecified(quantities)
@@ -413,36 +415,21 @@ def _member_among(listed: Sequence[Typed], parties: Mapping[str, str]) -> str | 
     return None
 
 
-def _readings(event: Event) -> tuple[Reading, ...]:
-    """Returns an event's temperature readings in time order. Readings without a sensor ID are
-    merged into one reading that covers their whole time span and temperature range."""
-    found: list[Reading] = []
-    manual: list[Reading] = []
+def _readings(event: Event, *, is_optional: bool) -> tuple[Reading, ...]:
+    """Returns a summary of an event's temperature readings. One that the ledger cannot represent,
+    such as a logger's error code, counts as not measured. If that leaves no readings, a
+    device's error is raised, unless the data `is_optional`."""
+    found, errors = list[Reading](), list[InvalidMessage]()
     for report in event.sensor_reports:
-        if report.type != "Temperature":
-            continue
         try:
-            reading = _reading(report, event.event_time_ms)
-        except InvalidMessage:
-            if report.device is not None:
-                raise
-            continue
-        if reading is not None:
-            (manual if reading.device is None else found).append(reading)
-    if manual:
-        found.append(_merge_readings(manual))
-    _check_count(found, READINGS_MAX, "readings")
-    return tuple(sorted(found, key=lambda each: (each.from_ms, each.to_ms, each.device or b"")))
-
-
-def _merge_readings(readings: Sequence[Reading]) -> Reading:
-    return Reading(
-        device=None,
-        from_ms=min(each.from_ms for each in readings),
-        to_ms=max(each.to_ms for each in readings),
-        min_mc=min(each.min_mc for each in readings),
-        max_mc=max(each.max_mc for each in readings),
-    )
+            if report.type == "Temperature" and (reading := _reading(report, event.event_time_ms)):
+                found.append(reading)
+        except InvalidMessage as error:
+            if report.device is not None and not errors:
+                errors.append(error)
+    if errors and not found and not is_optional:
+        raise errors[0]
+    return summarized(found)
 
 
 def _reading(report: SensorReport, event_time_ms: int) -> Reading | None:

@@ -49,6 +49,7 @@ _ABOUT_ONE_ITEM: Final = (
     *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container", "supply.contested"),
 )
 """The error codes that mean an event was rejected because of a single item or lot in it."""
+_LIMITS: Final = (EVENT_TOO_LARGE, "supply.too_many_")
 _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
@@ -228,7 +229,7 @@ def recordings(
     is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
     is_report = event.binding and parsed.error_declaration is None and not (is_given or is_sold)
     is_report = is_report and (is_measured or is_adverse(parsed))
-    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND, EVENT_TOO_LARGE}
+    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_given or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):

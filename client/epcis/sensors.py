@@ -7,11 +7,7 @@ from client.epcis.events import SensorReport
 from client.epcis.keys import Identifier
 from client.epcis.reader import FieldReader
 from client.epcis.vocabulary import COMPONENTS, MEASUREMENT_TYPES, SENSOR_ALERTS
-from client.fhir_json import Value
-
-SENSOR_ELEMENTS_MAX: Final = 256
-SENSOR_REPORTS_MAX: Final = 1_024
-"""Maximum number of reports in one sensor element."""
+from client.fhir_json import VALUES_MAX, Value
 
 _METADATA_URIS: Final = ("deviceMetadata", "rawData", "dataProcessingMethod", "bizRules")
 _REPORT_URIS: Final = (
@@ -53,7 +49,7 @@ def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[Se
     """Returns all sensor reports in the `sensorElementList` at JSON pointer `at`, in order.
     `reader` collects any validation errors."""
     reports = list[SensorReport]()
-    for item, here in reader.items(value, at, SENSOR_ELEMENTS_MAX):
+    for item, here in reader.items(value, at, VALUES_MAX):
         element = reader.object(item, here)
         reader.known_fields(element, here, ("sensorMetadata", "sensorReport"), extensible=True)
         reader.require(element, here, "sensorReport")
@@ -63,7 +59,7 @@ def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[Se
             reader.faults.add("epcis.empty", f"{here}/sensorReport", "expected at least one report")
         reports += (
             _report(reader, report, place, device, interval)
-            for report, place in reader.items(listed, f"{here}/sensorReport", SENSOR_REPORTS_MAX)
+            for report, place in reader.items(listed, f"{here}/sensorReport", VALUES_MAX)
         )
     return tuple(reports)
 

@@ -27,7 +27,7 @@ RECALLS_MAX: Final = 64
 """The maximum number of active recalls on one lot or product."""
 RECEIPTS_MAX: Final = 16
 """The number of recent receiving events kept in a shipment's entry."""
-OUTSIDE_MAX: Final = 8
+OUTSIDE_MAX: Final = 64
 """How many out-of-range periods are kept per container, so that overlapping temperature reports
 count only once."""
 RIVALS_MAX: Final = 256

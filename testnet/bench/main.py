@@ -57,6 +57,7 @@ from testnet.bench.supply import (
     trace_ms,
     travel,
 )
+from testnet.bench.truckload import CASE_PACKS, CASES, capture_truckload
 from testnet.creation import Settings, make_testnet
 from testnet.network import await_agreement, await_ready, start, stop_all
 from testnet.state import Testnet
@@ -170,6 +171,7 @@ async def measure(
             stop_all(testnet)
         figures += await _storage(Path(directory_name) / "storage", scale, progress)
         figures += await asyncio.to_thread(stock_reports, int(FOREIGN_LOTS * scale))
+        figures += await truckload_figures(scale, progress)
         figures += await patient_search(Path(directory_name) / "search", scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
@@ -362,6 +364,19 @@ def stock_reports(foreign_lots: int = FOREIGN_LOTS) -> list[Figure]:
         _time(f"stock list, {others}", crowded[0], meter, STOCK_LIST_V),
         _time(f"alerts, {STOCK_LOTS:,} lots", alerts_ms, meter, None),
         _time(f"alerts, {others}", crowded[1], meter, None),
+    ]
+
+
+async def truckload_figures(scale: float, progress: Progress) -> list[Figure]:
+    """Measures the capture of one large file. A `scale` below 1 makes the load smaller."""
+    cases = int(CASES * min(scale, 1))
+    name = f"a truckload of {cases * CASE_PACKS:,} packs"
+    progress(f"measuring the capture of {name}")
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
+        taken_s, peak_mb = await capture_truckload(Path(folder) / "testnet", cases)
+    return [
+        Figure(f"capture of {name}", taken_s, "s"),
+        Figure("peak memory of the largest node during that capture", peak_mb, "MB"),
     ]
 
 

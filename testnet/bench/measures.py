@@ -85,7 +85,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         count / elapsed,
         count * records / elapsed,
         (disk_bytes(testnet, names[0]) - disk) / count,
-        max(resident_mb(pid) for pid in _pids(testnet)),
+        max(resident_mb(pid) for pid in node_pids(testnet)),
         (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
         meter,
     )
@@ -330,7 +330,7 @@ async def _first_height(testnet: Testnet, name: str) -> int:
 
 
 def _total_cpu_time_s(testnet: Testnet) -> float:
-    return sum(cpu_time_s(pid) for pid in _pids(testnet))
+    return sum(cpu_time_s(pid) for pid in node_pids(testnet))
 
 
 async def _until_idle(testnet: Testnet) -> None:
@@ -345,7 +345,7 @@ async def _until_idle(testnet: Testnet) -> None:
             before_s = now_s
 
 
-def _pids(testnet: Testnet) -> list[int]:
+def node_pids(testnet: Testnet) -> list[int]:
     pids = []
     for node in testnet.nodes:
         running = testnet.directory(node.name).running()

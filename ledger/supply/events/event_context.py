@@ -421,6 +421,8 @@ class EventContext:
     def ships_held(self) -> bool:
         """True if the event may ship goods on quality hold, because they come from outside the
         consortium or are marked as returned or unsellable. They stay on hold after arrival."""
+        if self.action.readings and self.excursions:
+            return True  # A rejection would also discard the hold that these readings have placed.
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

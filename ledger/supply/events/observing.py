@@ -16,7 +16,7 @@ from ledger.supply.amounts import millionths
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.holdings import has_goods
-from ledger.supply.quality.cold_chain import is_outside
+from ledger.supply.quality.cold_chain import is_outside, is_signed
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 
@@ -142,13 +142,13 @@ class Observer:
 
 
 def _measured(context: EventContext) -> dict[str, None]:
-    """Returns the items whose attached devices took the event's temperature readings."""
+    """Returns the items whose attached devices took the event's signed readings."""
     found: dict[str, None] = {}
     for reading in context.action.readings:
         if reading.device is None:
             continue
         device = reporting_device(context.state, context.organization, reading.device)
         attached = ATTACHED_DEVICE.get(context.state, device)
-        if attached is not None:
+        if attached is not None and is_signed(context, device):
             found[attached.container] = None
     return found

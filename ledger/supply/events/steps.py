@@ -170,6 +170,12 @@ def names_patient(event: SupplyCapture | EventEntry) -> bool:
     return event.tag is not None and event.tag != NO_PATIENT
 
 
+def is_movement(action: SupplyCapture) -> bool:
+    """Returns True if an event changes its goods or reports a step of their transport."""
+    rule = rule_of(action)
+    return rule.effect != "observe" or (rule.who == "party" and action.step != "sensor_reporting")
+
+
 def is_export(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event ships goods to a company outside the consortium."""
     return event.receiver is None and not event.vouched and rule_of(event).effect == "ship"

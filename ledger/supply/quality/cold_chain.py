@@ -2,8 +2,8 @@
 
 A device's readings apply to the item that it is attached to and all of its contents. The item's
 *exposure* is its total time outside the strictest temperature range of the products in it.
-Overlapping reports count once, as long as they fall in the item's last `OUTSIDE_MAX` out-of-range
-periods. Contents inherit the exposure of their container (`ledger.supply.custody`). An item goes on
+Overlapping reports count once (see `merge_period`).
+Contents inherit the exposure of their container (`ledger.supply.custody`). An item goes on
 quality hold when its exposure or a gap between readings exceeds a product's limit (invariant 12 of
 docs/ledger.md).
 """
@@ -29,6 +29,7 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_empty
+from ledger.supply.events.steps import is_movement
 from ledger.supply.naming import names_in
 from ledger.supply.quality.holds import place_hold
 
@@ -46,34 +47,37 @@ def measure(context: EventContext) -> None:
     """Applies an event's temperature readings to its items.
 
     Only a reading from an attached device can prove that the goods were in range. Any other reading
-    that is out of range counts as the custodian's report that the goods are unusable.
+    that is out of range counts as the custodian's report that the goods are unusable. A reading
+    that does neither is an error, except in a movement or in a report of unusable goods.
     """
-    around: dict[str, None] = {}
+    moves = is_movement(context.action)
+    around = _around(context) if context.action.readings else {}
     for index, reading in enumerate(context.action.readings):
-        if not around:
-            around = _around(context)
         field = f"readings[{index}]"
-        if reading.to_ms > context.now_ms + FUTURE_MS:
+        is_future = reading.to_ms > context.now_ms + FUTURE_MS
+        if is_future and not moves:
             raise Rejected("supply.future_event", f"{field}.to_ms")
         device = reading.device
         if device is not None:
             device = reporting_device(context.state, context.organization, device)
         attached = None if device is None else ATTACHED_DEVICE.get(context.state, device)
         is_present = attached is not None and attached.container in around
-        if attached is not None and is_present and _is_signed(context, device):
+        if attached is not None and is_present and not is_future and is_signed(context, device):
             if reading.to_ms > attached.since_ms:
                 from_ms = max(reading.from_ms, attached.since_ms)
                 signed = replace(reading, device=device, from_ms=from_ms)
                 take(context, attached.container, signed)
         elif _is_outside(context, reading):
             context.verdict = "hold"
+        elif moves or context.is_report:
+            continue
         elif is_present:
             raise Rejected("supply.foreign_device", f"{field}.device")
         elif device is not None:
             raise Rejected("supply.device_not_attached", f"{field}.device")
 
 
-def _is_signed(context: EventContext, device: bytes | None) -> bool:
+def is_signed(context: EventContext, device: bytes | None) -> bool:
     """Returns True if the device, or a service of its organization, signed the reading."""
     request = context.request
     principal = None if device is None else PRINCIPAL.get(context.state, device)
@@ -186,7 +190,7 @@ def take(context: EventContext, item: str, reading: Reading) -> None:
     if outside:
         if reading.from_ms == reading.to_ms and reported_ms is not None:
             since_ms = min(since_ms, reported_ms)
-        spans, more_ms = merge_period(container.outside, since_ms, reading.to_ms)
+        spans, more_ms = merge_period(container.outside, since_ms, reading.to_ms, entry.exposure_ms)
         measured = replace(measured, outside=spans)
         entry = replace(entry, exposure_ms=entry.exposure_ms + more_ms)
         state.write(ITEM.key(item), ITEM, entry)
@@ -259,11 +263,18 @@ def check_reporting_gap(context: EventContext, item: str) -> None:
 
 
 def merge_period(
-    outside: tuple[Span, ...], from_ms: int, to_ms: int
+    outside: tuple[Span, ...], from_ms: int, to_ms: int, exposure_ms: int
 ) -> tuple[tuple[Span, ...], int]:
     """Adds a period to the out-of-range periods `outside`. Returns the latest `OUTSIDE_MAX` merged
-    periods in order, and the number of milliseconds that `outside` did not already cover."""
+    periods in order, and the number of milliseconds that `outside` did not already cover.
+
+    Time before the oldest kept period may have been counted already. It counts only as far as it
+    exceeds the part of the item's `exposure_ms` whose periods are no longer kept.
+    """
     start_ms, end_ms, known_ms = from_ms, to_ms, 0
+    if len(outside) == OUTSIDE_MAX:
+        forgotten_ms = exposure_ms - sum(span.to_ms - span.from_ms for span in outside)
+        known_ms = max(0, min(forgotten_ms, min(to_ms, outside[0].from_ms) - from_ms))
     apart: list[Span] = []
     for span in outside:
         if span.to_ms < start_ms or span.from_ms > end_ms:

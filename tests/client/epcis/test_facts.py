@@ -328,12 +328,6 @@ def test_item_scanned_twice_counts_once() -> None:
     assert capture(observed(epcList=[link, urn, link])).items == once.items
 
 
-def test_rejects_too_many_readings() -> None:
-    report = {"type": "Temperature", "value": 4, "uom": "CEL"}
-    element = {"sensorMetadata": {"deviceID": LOGGER}, "sensorReport": [report] * 65}
-    assert rejection(observed(sensorElementList=[element])) == ("facts.too_many", "readings")
-
-
 def test_error_declaration_has_its_own_key_and_the_same_facts() -> None:
     declared = {"declarationTime": "2026-07-23T00:00:00Z"}
     event, wrong = capture(OBJECT), capture(modified(OBJECT, errorDeclaration=declared))

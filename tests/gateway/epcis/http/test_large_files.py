@@ -5,10 +5,11 @@ from typing import Any
 import pytest
 
 from client.epcis.document import parse_document
+from ledger.schema.goods import ProductRegister
 from testnet.goods import events, names
 from testnet.goods.truckload import as_xml, container, truckload
 from tests.gateway.epcis.epcis_client import EpcisClient, document
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, Market
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, Market, commissioning
 
 LOTS = [names.lot(PRODUCT, f"L{number}") for number in range(70)]
 AMOUNTS = [{"epcClass": names.link(each), "quantity": 5} for each in LOTS]
@@ -101,3 +102,18 @@ async def test_accepts_the_habits_of_vendors(market: Market) -> None:
     raw = as_xml(truckload(PRODUCT, 1, 1, THIRD, AT_MS)[:1]).replace(b"<action>", extra.encode())
     assert (await upload(market.a, raw))["errors"] == []
     assert await market.a.ids("EQ_bizTransaction_po=urn:x:po") == [f"urn:uuid:{bare}"]
+
+
+@pytest.mark.parametrize("loggers", [1, 96])
+async def test_a_loggers_file_holds_warm_goods(market: Market, loggers: int) -> None:
+    product = ProductRegister(PRODUCT, (2_000, 8_000), 0, None, False, None, None)
+    await market.harness.submit(market.harness.a.staff["service"], product)
+    await market.a.captured(commissioning())
+    elements = []
+    for number in range(96):
+        celsius, at_ms = "25" if 40 <= number < 52 else "5", AT_MS - 900_000 * (95 - number)
+        device = names.asset(number % loggers)
+        event = events.measuring("manufacturer", PACK, device, (celsius, celsius), (at_ms, at_ms))
+        elements += event["sensorElementList"]
+    await market.a.captured(event | {"sensorElementList": elements})
+    assert market.item(PACK).holds

@@ -219,7 +219,7 @@ async def test_a_warm_or_misdated_report_still_holds_the_members_packs(market: M
         ([PACK], measured(25), stray, True),
         ([], {"disposition": "damaged", "eventTime": future}, "supply.future_event", True),
         ([], measured(25) | {"eventTime": future}, "supply.future_event", True),
-        ([], measured(25, time=future), "supply.future_event", True),
+        ([], measured(25, time=future) | {"bizStep": "inspecting"}, "supply.future_event", True),
         ([PACK], measured(5), stray, False),
     )
     before = count(market)

@@ -1,0 +1,70 @@
+"""Measures the capture of a truckload through the gateway, on a network of its own."""
+
+import asyncio
+import json
+import time
+from pathlib import Path
+from typing import Final
+
+from client.api import Client, now_ms
+from client.epcis.document import parse_document
+from client.transport import Request, Transport
+from ledger.schema.goods import PartyRegister
+from node.operator.errors import RequestRejected
+from testnet.bench.load import VALID_MS
+from testnet.bench.machine import resident_mb
+from testnet.bench.measures import WAIT_S, node_pids
+from testnet.bench.supply import MANUFACTURER, Goods
+from testnet.creation import Settings, make_testnet
+from testnet.goods import events, names
+from testnet.goods.truckload import as_xml, truckload
+from testnet.network import await_agreement, await_ready, operating, start, stop_all
+
+CASES: Final = 1_000
+CASE_PACKS: Final = 40
+_RECEIVER: Final = "wholesaler"
+_SHIPPING: Final = "urn:example:truckload"
+_POLL_S: Final = 0.25
+
+
+async def capture_truckload(path: Path, cases: int) -> tuple[float, float]:
+    """Returns the seconds to capture one XML file that commissions, packs and ships `cases` cases,
+    and the peak memory of the largest node until then, in MB. Raises unless the shipment file lists
+    every pack, and the receiver can receive the pallets."""
+    testnet = make_testnet(path, Settings(4))
+    try:
+        started = start(testnet, [node.name for node in testnet.nodes])
+        await await_ready(testnet, started, lambda _: None)
+        goods = await Goods.open(testnet)
+        product, builder = goods.product, goods.builder(_RECEIVER)
+        builder.add(PartyRegister(names.gln(_RECEIVER)))
+        await goods.commit(_RECEIVER, builder.sign(now_ms() + VALID_MS))
+        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+        *packing, shipping = truckload(product, cases, CASE_PACKS, _RECEIVER, now_ms())
+        raw = as_xml([*packing, shipping | {"eventID": _SHIPPING}])
+        async with operating(testnet, MANUFACTURER, WAIT_S) as transport:
+            taken_s = await _capture_s(transport, raw)
+            peak_mb = max(resident_mb(pid, peak=True) for pid in node_pids(testnet))
+            filed = parse_document(await Client(transport).shipment_file(_SHIPPING)).events
+        if sum(it.gtin == product for each in filed for it in each.children) != cases * CASE_PACKS:
+            raise RequestRejected("the benchmark's shipment file is incomplete")
+        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+        receiving = events.receiving(_RECEIVER, [], now_ms()) | {"epcList": shipping["epcList"]}
+        async with operating(testnet, _RECEIVER, WAIT_S) as transport:
+            await _capture_s(transport, as_xml([receiving]))
+        return taken_s, peak_mb
+    finally:
+        stop_all(testnet)
+
+
+async def _capture_s(transport: Transport, raw: bytes) -> float:
+    started = time.perf_counter()
+    request = Request("POST", "/epcis/capture", {}, raw, {"Content-Type": "application/xml"})
+    while (job := json.loads((await transport.call(request)).body))["running"]:
+        if job.get("waiting"):
+            raise RequestRejected("a benchmark event lacks its predecessor")
+        request = Request("GET", f"/epcis/capture/{job['captureID']}")
+        await asyncio.sleep(_POLL_S)
+    if job["errors"]:
+        raise RequestRejected(f"a benchmark event was rejected: {job['errors'][0]['code']}")
+    return time.perf_counter() - started
