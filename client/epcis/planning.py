@@ -245,7 +245,7 @@ def recordings(
     fallback = replace(
         recording, id=fallback_id, document=document, tags=event.fallback_tags or untagged
     )
-    if is_given and event.binding and code in HOLD_CODES:
+    if not (is_sold or is_mixed) and event.binding and code in HOLD_CODES:
         # A hold cannot keep goods on the shelf that a patient already has.
         return *observed, replace(recording, binding=True, despite_hold=True), recording, fallback
     return *observed, recording, fallback

@@ -10,6 +10,7 @@ from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.holdings import has_goods
+from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.usage import PIECE
 
 
@@ -45,7 +46,13 @@ def _counted(
     holding = HOLDING.get(context.state, quantity.item_class, context.organization)
     counted -= (holding.pieces - holding.unnamed) * PIECE if holding and not unit else 0
     packed = millionths(holding.packed) if holding and holding.packed else 0
+    before = cards.balance_of(card.opening, card.lines).stock
     card = cards.with_line(card, CardLine(context.action.event_time_ms, counted=counted))
-    if counted < 0 or max(cards.balance_of(card.opening, card.lines).stock, 0) < packed:
+    after = cards.balance_of(card.opening, card.lines).stock
+    cases = containers_at(context.state, quantity.item_class, incoming(context.organization))
+    if context.action.may_wait and after > before and any(cases):
+        # The surplus is probably a case whose receipt is late, and not loose goods.
+        raise Rejected("supply.not_enough", f"{field}.amount")
+    if counted < 0 or max(after, 0) < packed:
         raise Rejected("supply.count_unclear", f"{field}.amount")
     return card

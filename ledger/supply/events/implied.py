@@ -22,8 +22,10 @@ from ledger.schema.goods import (
     ITEM,
     ImpliedEntry,
 )
+from ledger.schema.stock import BLOCKED
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.cards import with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
@@ -41,6 +43,7 @@ from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.quality.verdicts import quarantined_sources
 from ledger.supply.tallies import Tally
+from ledger.supply.usage import measures
 
 _ARRIVING: Final = ("receive", "accept", "void")
 _IN_STOCK: Final = ("picking", "stocking", "storing")
@@ -60,6 +63,8 @@ def imply(context: EventContext) -> None:
             context.skipped[quantity.item_class] = None
         elif _is_given_by_lot(context, quantity.item_class):
             context.check_class(quantity.item_class, f"quantities[{index}].item_class")
+            if context.rule.effect == "transform" and _needs_held_packs(context, quantity):
+                raise Rejected("supply.quarantined", f"quantities[{index}].amount")
             context.skipped[quantity.item_class] = None
     action, effect = context.action, context.rule.effect
     if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
@@ -152,6 +157,7 @@ class _Steps:
                 continue  # The rule needs the parent, and rejects it if it is also a child.
             if self._repeats(each) or self._moves_with(each, subjects):
                 context.skipped[each.item] = None
+                self._date_arrival(each)
             elif effect not in {"commission", "unpack", "detach"}:
                 self._plan(each)
         if parent is not None and not is_repeat(context):
@@ -159,6 +165,19 @@ class _Steps:
                 self._plan(each)
         self._pick(subjects)
         self._receive()
+
+    def _date_arrival(self, found: Custody) -> None:
+        """Gives the implied arrival of a container's amounts the time of its late receipt, so that
+        a count in between includes them."""
+        context, at_ms = self._context, self._context.action.event_time_ms
+        if self._effect not in {"receive", "accept"} or found.shipment is not None:
+            return
+        for each in context.container(found.item).contents:
+            card = context.card(context.organization, each.item_class)
+            if later := [it.implied for it in card.lines if it.implied and it.at_ms > at_ms]:
+                key = context.organization, each.item_class
+                context.cards[key] = with_receipt(card, at_ms, later[0])
+                context.check_lots(len(context.cards))
 
     def fetch(self, found: Custody) -> None:
         """Unpacks and receives the container `found`, although no event reported that, because the
@@ -420,6 +439,16 @@ def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
     is_there = there.unit == quantity.amount.unit
     is_there = is_there and millionths(quantity.amount) <= millionths(there)
     return is_there and _has_expiry(context, item_class)
+
+
+def _needs_held_packs(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if the member has packs of a lot on hold, and too few others for `quantity`."""
+    holding = HOLDING.get(context.state, quantity.item_class, context.organization)
+    blocked = BLOCKED.get(context.state, context.organization, quantity.item_class)
+    if holding is None or blocked is None:
+        return False
+    _, _, free = measures(holding, blocked)[0]
+    return free < (1 if quantity.amount.unit else millionths(quantity.amount))
 
 
 def _is_compounding(context: EventContext) -> bool:

@@ -226,3 +226,31 @@ async def test_a_mistyped_expiry_date_binds_only_its_voucher(market: Market) -> 
     assert await stock(market.b) == (50, 0, 0)
     verdict = await read(market.b, "/v1/supply/verdict", code=f"(01){PRODUCT}(17)310630(10)L1")
     assert verdict["findings"] == []
+
+
+async def test_packs_that_are_compounded_by_lot_leave_the_stock(market: Market) -> None:
+    await deliver(market, serialized=True)
+    used = step("dispense 3", 1)
+    mixed = {name: used[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+        "type": "TransformationEvent",
+        "bizStep": "assembling",
+        "inputQuantityList": used["quantityList"],
+        "outputEPCList": ["urn:example:infusion:1"],
+    }
+    for event, left in ((mixed, 7), (step("administer 1", 2), 6), (mixed | WRONG, 9)):
+        assert await send(market.b, event) == ""
+        assert await stock(market.b) == (left, 0, 0)
+
+
+async def test_a_case_is_not_counted_twice_if_its_receipt_is_late(market: Market) -> None:
+    await market.register(PRODUCT)
+    case, inside = names.sscc(1), {"childQuantityList": step("count 100", 0)["quantityList"]}
+    await market.a.captured(
+        events.making("manufacturer", LOT, "100", "", EXPIRY, AT_MS),
+        events.packing("manufacturer", case, [], AT_MS) | inside,
+        events.shipping("manufacturer", [case], B, AT_MS),
+    )
+    receipt = events.receiving(B, [case], AT_MS + 1)
+    for event in (step("dispense 10", 3), step("count 100", 2), receipt):
+        assert await send(market.b, event) == ""
+    assert await stock(market.b) == (90, 0, 0)

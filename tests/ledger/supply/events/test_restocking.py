@@ -1,10 +1,13 @@
 """Goods that a member dispensed, wrote off or exported can come back into its stock, and into no
 one else's (invariant 13 of docs/ledger.md)."""
 
+from functools import partial
+
 import pytest
 
 from chain.block import OK, Result
 from ledger.schema.goods import DISPENSING
+from ledger.schema.stock import CARD_LINES_MAX
 from ledger.schema.supply_fields import ClassQuantities
 from ledger.supply.queries import items as queries
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
@@ -114,3 +117,44 @@ def test_packs_from_a_dispensed_case_cannot_be_sold(
     assert site.receive("hospital", CASE, disposition="returned") == OK
     assert site.unpack("hospital", CASE, *named) == OK
     assert site.ship("hospital", "pharmacy", ONE).code == "supply.in_use"
+
+
+def test_a_count_still_overrides_earlier_events_after_it_has_left_the_card(
+    site: SupplyHarness,
+) -> None:
+    at_ms = site.timestamp_ms + 10
+    count = partial(site.observe, "hospital", "stock_taking", disposition="completeness_verified")
+    assert count(quantities=bags(15), event_time_ms=at_ms) == OK
+    for later_ms in range(at_ms + 1, at_ms + CARD_LINES_MAX + 1, 2):
+        assert site.dispense("hospital", quantities=bags(1), event_time_ms=later_ms) == OK
+        assert site.receive(
+            "hospital", quantities=bags(1), event_time_ms=later_ms + 1, disposition="returned"
+        ).ok
+    assert site.dispense("hospital", quantities=bags(5), event_time_ms=at_ms - 1) == OK
+    assert places(site) == {"hospital": 15, "hospital!dispensed": 5, "manufacturer": 10}
+    assert count(quantities=bags(9), event_time_ms=at_ms - 2).code == "supply.count_too_old"
+
+
+def test_a_count_waits_for_the_receipt_of_a_case(site: SupplyHarness) -> None:
+    count = partial(site.observe, "hospital", "stock_taking", disposition="completeness_verified")
+    assert site.pack("manufacturer", CASE, quantities=bags(10)) == OK
+    assert site.ship("manufacturer", "hospital", CASE) == OK
+    assert count(quantities=bags(30), may_wait=True).code == "supply.not_enough"
+    assert site.receive("hospital", CASE) == count(quantities=bags(30), may_wait=True) == OK
+    assert count(quantities=bags(9)).code == "supply.count_unclear"
+
+
+def test_only_a_dispensing_of_held_goods_can_admit_a_hold(site: SupplyHarness) -> None:
+    assert site.dispense("hospital", ONE, despite_hold=True).code == "supply.not_held"
+    site.recall(lot())
+    assert site.ship("hospital", "pharmacy", ONE, despite_hold=True).code == "supply.not_held"
+    assert site.dispense("pharmacy", ONE, despite_hold=True).code == "supply.not_custodian"
+
+
+def test_held_packs_cannot_be_compounded_by_naming_only_their_lot(site: SupplyHarness) -> None:
+    site.hold(ONE)
+    for count, code in ((2, "supply.quarantined"), (1, OK.code)):
+        event = site.event(
+            "transformation", None, "x", quantities=quantities((lot(), count, 0, ""))
+        )
+        assert site.capture("hospital", event).code == code
