@@ -8,6 +8,8 @@ A rejected transformation has still happened, so its recording links the inputs 
 reaches only goods that the member made, or else anyone could have another member's goods recalled.
 """
 
+from typing import Final
+
 from ledger.schema.goods import EVENT, LOT, RECORDED_LINKS, RECORDED_OUTPUT, LinksEntry, NumberEntry
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.commissioning import class_of, make, uncommission
@@ -25,6 +27,9 @@ from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
+
+_LINKED_NAME_MAX: Final = 106
+"""The longest name of a pack that GS1 allows. A link from a longer one might not fit a key."""
 
 
 def transform(context: EventContext) -> None:
@@ -140,7 +145,7 @@ def _link(context: EventContext, used: list[str], made: list[str], change: int) 
         made = [shared]
     link(state, used, made, change)
     packs = list(filter(is_pack, names_in(action.items)))
-    if len(packs) * len(made) > LINKS_MAX:
+    if len(packs) * len(made) > LINKS_MAX or any(len(it) > _LINKED_NAME_MAX for it in packs):
         packs, unnamed = [], used
     else:
         inside = (it for item in names_in(action.items) for it in context.container(item).contents)

@@ -472,7 +472,7 @@ def test_interrupted_recall_is_shown_as_incomplete_and_can_be_resumed(
     lot, warning = f"01/{PRODUCT}/10/PARTLY", "has not reached all lots"
     command = ("supply", "recall", "open", lot, "--class", "I")
     with monkeypatch.context() as patch:
-        patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
+        patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 0)
         patch.setattr("cli.supply.quality.complete_recall", interrupt)
         assert cli.run(*command, "--as", "manufacturer-administrator").code == 130
     recalls = cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]

@@ -9,6 +9,7 @@ from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.naming import packaging_levels
+from ledger.supply.outcomes import outcomes_of
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings, progress_of
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, groups, lot, pack, quantities
@@ -182,3 +183,18 @@ def test_an_additive_named_by_lot_leaves_the_stock(chain: SupplyHarness) -> None
     assert unnamed.counted == 1_000_000
     assert chain.submit("rival-admin", recall(additive)).ok
     assert chain.dispense("hospital", BAG).code == "supply.recalled"
+
+
+@pytest.mark.parametrize("serials", [["x" * 139], [f"b{number}" for number in range(300)]])
+def test_packs_without_their_own_links_are_followed(
+    chain: SupplyHarness, serials: list[str]
+) -> None:
+    packs = [pack(each) for each in serials]
+    assert chain.commission("manufacturer", *packs).ok
+    fields = {"outputs": groups([BAG]), "transformation": bytes(32)}
+    assert chain.capture(
+        "manufacturer", chain.event("transformation", None, "x", packs, **fields)
+    ).ok
+    assert not list(outcomes_of(decoded(chain.state), packs[0]))
+    assert chain.submit(MAKER, recall(packs[0])).ok
+    assert chain.ship("manufacturer", "hospital", BAG).code == "supply.recalled"
