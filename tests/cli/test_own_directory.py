@@ -100,7 +100,7 @@ VALUES = {
     "access": "ab" * 40,
     "event": "urn:uuid:1",
     "gtin": "10614141073464",
-    "scope": "01/10614141073464/10/A1",
+    "goods": "01/10614141073464/10/A1",
     **dict.fromkeys(("name", "member", "grantee", "successor"), "hospital-b"),
     "consent": "ab" * 48,
     "location": "local",
