@@ -10,7 +10,7 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter
-from testnet.bench.main import network_startup, patient_search, stock_reports
+from testnet.bench.main import network_startup, patient_search, stock_reports, truckload_figures
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -73,3 +73,10 @@ def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
         (left, low), (right, high) = ([float(it.attrib[at]) for at in ("cx", "cy")] for it in drawn)
         assert 70 <= left < right <= 600
         assert 40 <= high < low <= 290
+
+
+@pytest.mark.long
+@pytest.mark.network
+async def test_benchmark_captures_files_and_receives_a_truckload() -> None:
+    taken, memory = await truckload_figures(0.01, lambda _: None)  # It raises if a pack is missing.
+    assert (taken.name, memory.unit) == ("capture of a truckload of 400 packs", "MB")
