@@ -32,6 +32,7 @@ ALERTS: Final = {
         "the recall covers too many lots for the node to check: check your stock yourself"
     ),
     "shipment.overdue": "the shipment was not received in time",
+    "shipment.corrected": "a sender reported late that a container held less; check its contents",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",
     "lot.expires_within_30_days": "you have stock of this lot, and it expires within 30 days",

@@ -1,6 +1,6 @@
 """Products, items, lots, containers, shipments and the events that change them."""
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -409,7 +409,8 @@ class ItemEntry(Record, frozen=True):
     `ledger.supply.custody` computes the current values. `shipment` is set while it is in transit.
     `exposure_ms` is the time spent out of its temperature range. `contains` is true if its contents
     and devices have an entry in the `container/` table. `uses` counts the times that the item was
-    dispensed in part, or was dispensed and then returned to stock.
+    dispensed in part, or was dispensed and then returned to stock. `dated_ms` is the latest
+    time of the events that it had after its commissioning.
     """
 
     lot: ItemOrEmpty
@@ -423,6 +424,7 @@ class ItemEntry(Record, frozen=True):
     history: History
     uses: Unsigned = 0
     vouch: Vouch | None = None
+    dated_ms: Milliseconds = 0
 
 
 class Content(Record, frozen=True):
@@ -476,6 +478,7 @@ class ContainerEntry(Record, frozen=True):
     - `outside`: the latest periods in which devices measured an out-of-range temperature
     - `opened`: the event number of the latest implied unpacking, in which an event used something
       inside without reporting that it was unpacked, or 0 if there was none
+    - `scanned_ms`: the latest time at which an item directly inside was received or observed
     """
 
     generation: Unsigned
@@ -491,6 +494,7 @@ class ContainerEntry(Record, frozen=True):
     cleared_ms: Unsigned
     blocked: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
     opened: EventNumber = 0
+    scanned_ms: Milliseconds = 0
 
     def emptied(self) -> "ContainerEntry":
         """Returns a copy of this entry that has no contents and counts one more emptying."""
@@ -508,6 +512,21 @@ class ImpliedEntry(Record, frozen=True):
 
     packed: Packed | None
     inherited_ms: int
+
+
+class RemarkEntry(Record, frozen=True):
+    """Why an event in an item's history did not simply move the item.
+
+    - `unnamed`: the event only implied a step for it, such as opening it
+    - `repeated`: the event said what the ledger already knew
+    - `passed`: the item had a later event, so this one only completed its history
+    - `borrowed`: the event filled or emptied it after it had moved on
+    - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
+    """
+
+    kind: Literal["unnamed", "repeated", "passed", "borrowed", "taken"]
+    custodian: MemberId | None = None
+    packed: Packed | None = None
 
 
 class EmptiedEntry(Record, frozen=True):
@@ -586,6 +605,7 @@ class EventEntry(Record, frozen=True):
     number of the event that reversed this one or, if `declares_error` is set, of the event that
     this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
     lot. `excursions` names the first items for which it revealed a temperature excursion.
+    `late` is true if it was put before events that had arrived first.
     """
 
     transaction: Hash
@@ -614,6 +634,7 @@ class EventEntry(Record, frozen=True):
     holds_stock: bool = False
     despite_hold: bool = False
     vouched: bool = False
+    late: bool = False
     excursions: Annotated[tuple[Item, ...], Meta(max_length=EVENT_CONTAINERS_MAX)] = ()
 
 
@@ -767,6 +788,8 @@ EVENT: Final = Table("event/", EventEntry, uint64("number"))
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
 """What the ledger inferred from each event, such as an unreported unpacking, by item or lot. It is
 kept so that the event can be reversed."""
+REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
+"""The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )

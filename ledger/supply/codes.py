@@ -295,6 +295,13 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Reverse the later events first, or capture a new event that corrects it.",
         ),
+        "supply.overtaken": Explanation(
+            "The goods have later events, and the ledger cannot put this one before them.",
+            (
+                "Check the event's time, and capture any missing earlier events first. If it "
+                "empties a container, list the contents. If it is large, split it."
+            ),
+        ),
         "supply.packed_in_itself": Explanation(
             "A container cannot be packed in itself.", "Correct the event's `parentID`."
         ),

@@ -30,6 +30,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     `ANY_GOODS`, which every recall searches.
     """
     state, member = context.state, context.organization
+    given = _with_passed(context, given)
     for index in indexes_of(context):
         for content in given.contents() or (Content(ANY_GOODS, 1, None),):
             entry = DispensingEntry(content.pieces, content.amount)
@@ -40,6 +41,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
     """Undoes `add_dispensing` for the reversed event `number`, whose goods are in `given`."""
+    given = _with_passed(context, given)
     # A non-binding event may have named goods that were commissioned only later.
     names = [*given.classes(), *map(wider_class, given.classes()), ANY_GOODS]
     names += () if context.action.binding else context.named()
@@ -47,6 +49,15 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
         for name in names:
             if index.get(context.state, name, context.organization, number) is not None:
                 index.put(context.state, name, context.organization, number, entry=None)
+
+
+def _with_passed(context: EventContext, given: Tally) -> Tally:
+    """Returns `given` and the items that a late event gave without moving them."""
+    found = Tally(given.contents())
+    for item in context.passed if context.rule.who == "dispenser" else ():
+        context.tally(item, context.known(item), found)
+    context.check_lots(len(found.classes()) - len(given.classes()))
+    return found
 
 
 def indexes_of(context: EventContext) -> Iterator[Table[DispensingEntry, str, str, int]]:

@@ -35,6 +35,7 @@ PROMPT_RETRIES: Final = 8
 for the same lot are not all tried again after each delivery."""
 BACKOFF_S_MAX: Final = 600
 _ITEM_BYTES: Final = 400
+_ARRIVALS: Final = ("receiving", "accepting", "unpacking")
 _PLACE: Final = itemgetter(0, 1)
 
 
@@ -184,6 +185,8 @@ class WaitingEvents:
 
     def blocked_item(self, batch: Batch) -> str | None:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
+        if all(step in _ARRIVALS for step, _ in batch.steps.values()):
+            return None  # A late shipping or dispensing waits for the goods to come back.
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
                 # An event with the same time may be the awaited one, unless both give out the item.

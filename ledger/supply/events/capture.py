@@ -42,6 +42,7 @@ from ledger.supply.events import (
 )
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
+from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import is_count, rule_of
 from ledger.supply.histories import next_event
@@ -170,11 +171,14 @@ def apply_event(context: EventContext) -> int | None:
         if effect not in _ADDING:
             measure(context)
         hold_unmatched(context)
+        late = Late(context)
+        late.arrange()
         implied.imply(context)
         if effect in _REMOVING:
             apply_verdict(context)
         if not implied.is_repeat(context):
-            _perform(context)
+            with late.borrowing():
+                _perform(context)
         context.skipped.clear()
         leaving = leaving_quarantine(context)
         context.settle()
@@ -251,11 +255,10 @@ def _record(context: EventContext, error: int | None) -> None:
         holds_stock=bool(context.unmatched),
         vouched=action.vouched,
         despite_hold=action.despite_hold,
+        late=context.is_late,
         excursions=tuple(context.excursions[:EVENT_CONTAINERS_MAX]),
     )
-    context.journal.write(
-        context.number, context.organization, min(action.event_time_ms, context.now_ms)
-    )
+    context.journal.write(context.number, context.organization, context.at_ms)
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
     state.write(_number_key(context), EVENT_NUMBER, number)

@@ -18,10 +18,12 @@ from ledger.schema.goods import (
     ITEM,
     LOT,
     PACKED_AMOUNT,
+    REMARK,
     ContainerEntry,
     History,
     ItemEntry,
     NumberEntry,
+    RemarkEntry,
     SupplyCapture,
 )
 from ledger.schema.stock import CardEntry, CardLine
@@ -58,6 +60,7 @@ from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import Timeline
 
 FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
@@ -71,24 +74,30 @@ class EventContext:
     __slots__ = (
         "_class_holds",
         "_containers",
+        "_named",
         "action",
+        "at_ms",
         "before",
+        "borrowed",
         "cards",
         "excursions",
         "foreign_prefixes",
         "guard",
         "is_held",
+        "is_late",
         "is_report",
         "journal",
         "moves",
         "now_ms",
         "number",
         "organization",
+        "passed",
         "request",
         "rule",
         "shipment",
         "skipped",
         "state",
+        "timeline",
         "unmatched",
         "verdict",
     )
@@ -103,6 +112,16 @@ class EventContext:
         self.rule = rule
         self.number = number
         self.now_ms = request.block.timestamp_ms
+        self.at_ms = min(action.event_time_ms, self.now_ms)
+        """When the event happened, which cannot be in the future."""
+        self.timeline = Timeline(self.state)
+        self.is_late = False
+        """Whether the event was put before later ones (`ledger.supply.events.late`)."""
+        self.borrowed: str | None = None
+        """The container that a late event fills or empties, if it has moved on since."""
+        self.passed: list[str] = []
+        """The items that a late event does not move, because they have later events."""
+        self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
         self.moves = Moves()
         self.journal = Journal(self.state)
         self.excursions: list[str] = []
@@ -268,7 +287,15 @@ class EventContext:
     def write(self, item: str, entry: ItemEntry) -> None:
         """Saves `entry` as the state of `item`, and adds this event to the item's history."""
         history = append_event(self.state, item, entry.history, self.number)
-        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
+        dated_ms = max(entry.dated_ms, self.at_ms)
+        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
+        if item not in self._named:
+            REMARK.put(self.state, self.number, item, entry=RemarkEntry("unnamed"))
+        elif entry.packed is not None and self.rule.effect in {"receive", "accept", "observe"}:
+            around = self.container(entry.packed.container)
+            if around.scanned_ms < self.at_ms:
+                scanned = replace(around, scanned_ms=self.at_ms)
+                CONTAINER.put(self.state, entry.packed.container, entry=scanned)
 
     def container(self, item: str) -> ContainerEntry:
         return CONTAINER.get(self.state, item) or EMPTY
@@ -345,7 +372,7 @@ class EventContext:
         `origin` lists the members that brought the goods in from outside the consortium."""
         if (item_class, origin) not in self._class_holds:
             # Goods that were used in time have not expired, however late that is reported.
-            at_ms = min(self.action.event_time_ms, self.now_ms)
+            at_ms = self.at_ms
             holds = holds_of_class(self.state, item_class, at_ms, origin, self.organization)
             self._class_holds[item_class, origin] = holds[0] if holds else None
         return self._class_holds[item_class, origin]

@@ -15,12 +15,13 @@ from typing import Final, get_args
 from chain.errors import Rejected
 from ledger.authority import organization_of
 from ledger.schema.goods import (
-    EVENT,
     HELD_BY_CUSTODIAN,
     HOLDING,
     IMPLIED,
     ITEM,
+    REMARK,
     ImpliedEntry,
+    RemarkEntry,
 )
 from ledger.schema.stock import BLOCKED
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
@@ -82,6 +83,7 @@ def is_repeat(context: EventContext) -> bool:
         not context.skipped
         or context.is_report
         or action.devices
+        or (context.rule.effect == "pack" and bool(context.passed))
         or context.rule.who == "dispenser"
         or context.rule.effect == "transform"
     ):
@@ -148,19 +150,23 @@ class _Steps:
     def perform(self) -> None:
         context, effect = self._context, self._effect
         subjects = dict.fromkeys(_subjects(context))
-        found = self._unusual(subjects)
+        for item in context.passed:
+            self._date_arrival(custody(context, item))
+        found = self._unusual(each for each in subjects if each not in context.skipped)
         if effect == "accept" and all(each.shipment is None for each in found):
             return  # The event is an observation.
         parent = context.action.parent if effect in PACKING else None
         for each in found:
             if each.item == parent:
                 continue  # The rule needs the parent, and rejects it if it is also a child.
-            if self._repeats(each) or self._moves_with(each, subjects):
+            is_inside = self._moves_with(each, subjects)
+            if is_inside or self._repeats(each):
                 context.skipped[each.item] = None
                 self._date_arrival(each)
+                self._note(each, is_inside=is_inside)
             elif effect not in {"commission", "unpack", "detach"}:
                 self._plan(each)
-        if parent is not None and not is_repeat(context):
+        if parent is not None and parent != context.borrowed and not is_repeat(context):
             for each in self._unusual([parent]):
                 self._plan(each)
         self._pick(subjects)
@@ -178,6 +184,15 @@ class _Steps:
                 key = context.organization, each.item_class
                 context.cards[key] = with_receipt(card, at_ms, later[0])
                 context.check_lots(len(context.cards))
+
+    def _note(self, found: Custody, *, is_inside: bool) -> None:
+        """Adds a repeat to the item's history, because the events that came between may be late."""
+        context = self._context
+        is_move = not is_inside and self._effect not in {"commission", "transform"}
+        is_scan = self._effect in {"receive", "accept"}
+        if (is_move or is_scan) and not REMARK.get(context.state, context.number, found.item):
+            context.write(found.item, found.entry)
+            REMARK.put(context.state, context.number, found.item, entry=RemarkEntry("repeated"))
 
     def fetch(self, found: Custody) -> None:
         """Unpacks and receives the container `found`, although no event reported that, because the
@@ -230,7 +245,8 @@ class _Steps:
             case "receive" | "accept" | "void":
                 is_late = self._effect != "void" and action.disposition != RETURNED
                 is_late = is_late and receiver != context.organization and self._is_late(found)
-                repeats = is_late or (is_active and receiver is None)
+                is_here = is_active and receiver is None and not self._came_back(found)
+                repeats = is_late or is_here
             case "transform":
                 # A pharmacy draws from one vial for several preparations.
                 repeats = found.entry.status == "consumed" and _is_compounding(context)
@@ -239,12 +255,24 @@ class _Steps:
                 repeats = is_write_off and found.status == rule.status
         return repeats
 
+    def _came_back(self, found: Custody) -> bool:
+        """Returns True if the receipt of a packed item that the member has cannot be a second scan
+        of a delivery. The events in which the item left and came back are then still missing."""
+        context = self._context
+        if not found.containers or found.entry.vouch is not None:
+            return False
+        last, _ = context.timeline.locate(found.item, context.at_ms)
+        if last is None or last.effect == "ship":
+            return False
+        if context.action.disposition == RETURNED:
+            return not last.is_return
+        packers = [it.member for it in context.timeline.after(found.item, 0) if it.container]
+        return last.effect not in _ARRIVING and packers[-1:] == [context.organization]
+
     def _is_late(self, found: Custody) -> bool:
         """Returns True if the event being executed is dated before the latest event in the history
         of the item `found` or, if that item is packed, of its outermost container."""
-        latest = EVENT.get(self._context.state, found.outer.history.events[-1])
-        assert latest is not None, "an event in an item's history is missing"
-        return self._context.action.event_time_ms < latest.event_time_ms
+        return self._context.at_ms < found.outer.dated_ms
 
     def _moves_with(self, found: Custody, subjects: dict[str, None]) -> bool:
         """Returns True if the item `found` stays packed, because the event also lists a container

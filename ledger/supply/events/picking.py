@@ -37,7 +37,7 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
     held = [each for each in chain if context.known(each).holds & HELD_EXCURSION]
     excursion = next(filter(None, (EXCURSION.get(state, each) for each in held)), None)
     found = [custody(context, item) for item in items]
-    _count(context, around, [(each.item, each.entry) for each in found], -1)
+    count_inside(context, around, [(each.item, each.entry) for each in found], -1)
     for each in found:
         inherited_ms = each.exposure_ms - each.entry.exposure_ms
         IMPLIED.put(
@@ -64,22 +64,17 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
 def put_back(context: EventContext, number: int, container: str, items: Sequence[str]) -> None:
     """Repacks `items` into `container` after event `number`, which implicitly unpacked them, was
     reversed. An item stays unpacked if it or any container involved has had another event since."""
-
-    def is_untouched(item: str, entry: ItemEntry) -> bool:
-        events = latest(context.state, item, entry.history, 2)
-        return all(each <= number or each == context.number for each in events)
-
     around = custody(context, container)
-    if not all(is_untouched(each, context.known(each)) for each in (container, *around.containers)):
+    if not all(is_untouched(context, number, each) for each in (container, *around.containers)):
         return
     place = (around.custodian, around.shipment, around.status, around.outer.uses, None)
     found = [
         (item, it)
         for item, it in ((item, context.known(item)) for item in items)
         if (it.custodian, it.shipment, it.status, it.uses, it.packed) == place
-        and is_untouched(item, it)
+        and is_untouched(context, number, item)
     ]
-    _count(context, around, found, 1)
+    count_inside(context, around, found, 1)
     for item, entry in found:
         was = IMPLIED.get(context.state, number, item)
         assert was is not None, "a picked item has no record of its container"
@@ -88,7 +83,13 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
         context.state.write(ITEM.key(item), ITEM, packed)
 
 
-def _count(
+def is_untouched(context: EventContext, number: int, item: str) -> bool:
+    """Returns True if `item` has had no event between event `number` and the current one."""
+    events = latest(context.state, item, context.known(item).history, 2)
+    return all(each <= number or each == context.number for each in events)
+
+
+def count_inside(
     context: EventContext, around: Custody, items: Sequence[tuple[str, ItemEntry]], sign: int
 ) -> None:
     """Adds `items` to the totals of the container `around` and of all containers that enclose it,

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, EventEntry
+from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, REMARK, EventEntry
 from ledger.supply.dispensings import remove_dispensing
 from ledger.supply.events.attaching import attach, detach_devices
 from ledger.supply.events.commissioning import uncommission
@@ -26,6 +26,7 @@ from ledger.supply.events.finishing import (
     reverse_use,
 )
 from ledger.supply.events.implied import is_repeat, load_steps
+from ledger.supply.events.late import Late
 from ledger.supply.events.packing import link_packaging, pack, parent_of, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
@@ -73,16 +74,20 @@ def undo(context: EventContext) -> int | None:
 
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
-    context.guard = _Guard(context, number).check
+    context.guard = guard = _Guard(context, number).check
     picked = load_steps(context, number)
     return_by_lot(context)
+    late = Late(context)
+    late.load(number)
     if not is_repeat(context):
-        _reverse(context, number, entry)
+        with late.borrowing():
+            _reverse(context, number, entry)
     # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
     if picked:
         context.settle()  # Putting items back needs the counts after the reversal.
     for container, items in picked.items():
         put_back(context, number, container, items)
+    late.give_back(number, guard)
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:
@@ -107,12 +112,14 @@ class _Guard:
     def check(self, item: str) -> None:
         """Raises `Rejected` if `item` has a later event that has not been reversed."""
         history, opened = self._context.known(item).history, self._context.container(item).opened
-        if opened > self._number and not self._is_reversed(opened):
+        if self._number < opened < self._context.number and not self._is_reversed(opened):
             raise Rejected("supply.not_undoable")
         for number in latest(self._context.state, item, history, EVENTS_SEARCHED_MAX):
             if number == self._number:
                 return
-            if not self._is_reversed(number):
+            remark = REMARK.get(self._context.state, number, item)
+            is_moot = remark is not None and remark.kind in {"repeated", "passed"}
+            if not (is_moot or number == self._context.number or self._is_reversed(number)):
                 break
         raise Rejected("supply.not_undoable")
 

@@ -61,6 +61,7 @@ SupplyAlertKind = Literal[
     "intake.upheld",
     "shipment.overdue",
     "shipment.incomplete",
+    "shipment.corrected",
     "shipment.unannounced",
     "lot.expired",
     "lot.expires_within_30_days",
@@ -83,6 +84,8 @@ SupplyAlertKind = Literal[
   shipped out of the consortium
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
   the members that took the goods in first, and the first item or lot in conflict.
+- `shipment.corrected`: in the last 30 days, a sender's late event said that some of the member's
+  goods had never been in their container
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply

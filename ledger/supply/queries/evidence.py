@@ -60,6 +60,7 @@ EARLY: Final = (
     "supply.not_in_transit",
     "supply.not_receiver",
     "supply.not_sender",
+    "supply.overtaken",
     "supply.unknown_item",
 )
 """The rejections that a true event can get if it arrives before an event that it depends on."""

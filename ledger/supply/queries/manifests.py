@@ -26,11 +26,11 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import (
     ActionAt,
-    is_effective,
     numbers_before,
     numbers_between,
     stays_packed,
 )
+from ledger.supply.timeline import is_effective
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors

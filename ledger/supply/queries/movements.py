@@ -37,7 +37,8 @@ class Recent(NamedTuple):
     """A member's recent movements, as of a `day` and a number of `events`.
 
     `products` maps a GTIN, and then a (lot, unit), to its days. `taken_in` lists the journal keys
-    of the goods that the member had exported and another member brought back.
+    of the goods that the member had exported and another member brought back, and of those that
+    another member's late event took away.
     """
 
     day: int
@@ -79,6 +80,12 @@ def recorded_ms(state: StateReader, number: int) -> int:
     return entry.recorded_ms
 
 
+def is_late(state: StateReader, number: int) -> bool:
+    """Returns True if event `number` was put before events that had arrived first."""
+    entry = EVENT.get(decoded(state), number)
+    return entry is not None and entry.late
+
+
 def event_and_lot(key: bytes) -> tuple[int, str]:
     """Returns the event number and the lot in a key of the journal."""
     rest = key.partition(b"\0")[2]
@@ -93,10 +100,13 @@ def _extended(known: Recent, state: StateReader, member: str, events: int) -> Re
     taken_in: dict[bytes, None] = {}
     start = MOVEMENT.prefix_for(member, known.events + 1)
     for key, raw in state.scan(MOVEMENT.prefix_for(member), start):
-        entry, (_, lot) = MOVEMENT.decode(raw), event_and_lot(key)
+        entry, (number, lot) = MOVEMENT.decode(raw), event_and_lot(key)
         gtin, age = gtin_of(lot), max(known.day - entry.event_time_ms // DAY_MS, 0)
         if gtin not in changed:
             changed[gtin] = {at: dict(days) for at, days in known.products.get(gtin, {}).items()}
+        is_loss = any(each.count < 0 and each.account != "shipped" for each in entry.changes)
+        if is_loss and entry.organization != member and is_late(state, number):
+            taken_in[key] = None
         for each in entry.changes:
             is_use = each.account in uses
             if each.account == "exported" and entry.organization != member:

@@ -9,7 +9,8 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Final, Literal
+from itertools import chain, islice, pairwise
+from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Meta
 
@@ -22,6 +23,7 @@ from ledger.schema.goods import (
     IMPLIED,
     ITEM,
     LOT,
+    REMARK,
     EventEntry,
     EventNumber,
     History,
@@ -32,6 +34,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
+from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
@@ -69,7 +72,7 @@ Way = Literal["itself", "origin", "outcome"]
 
 
 class Leg(Record, frozen=True):
-    """The part of a trace that lists the events of one item or lot, in chain order.
+    """The part of a trace that lists the events of one item or lot, by event time.
 
     The first leg is the traced item. Each other leg is an input or output of an earlier one, whose
     index in the trace is `of`. `cut` is true if events or related goods were omitted.
@@ -92,15 +95,37 @@ class Trace(Record, frozen=True):
     after: EventNumber | None
 
 
+class _Moment(NamedTuple):
+    """An event's place in time and on the chain. Moments sort by time."""
+
+    at_ms: int
+    number: int
+    late: bool = False
+
+
+_NEVER: Final = _Moment(_FOREVER, _FOREVER)
+
+
+def _moment(number: int, event: EventEntry) -> _Moment:
+    return _Moment(time_of(event), number, event.late)
+
+
 @dataclass(frozen=True, slots=True)
 class _Packing:
-    """An item's stay in `container`, from event number `start` to event number `end` inclusive.
-    `emptied` is true if it ended because the whole container was emptied."""
+    """An item's stay in `container`, from event `start` to event `end` inclusive. `emptied` is true
+    if it ended because the whole container was emptied."""
 
     container: str
-    start: int
-    end: int
+    start: _Moment
+    end: _Moment
     emptied: bool
+
+    def covers(self, moment: _Moment) -> bool:
+        """Returns True if an event belongs to the stay. Unless the ledger found one of the events
+        late, their order on the chain counts too, because a member's clock may be wrong."""
+        is_between = self.start.number <= moment.number <= self.end.number
+        is_late = self.start.late or self.end.late or moment.late
+        return self.start <= moment <= self.end or (is_between and not is_late)
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,14 +152,14 @@ class _Tracer:
             branch = waiting.popleft()
             waiting += self._leg(branch, after if not self.legs else 0)
         first = self.legs[0]
-        last = first.steps[-1].number if first.cut and first.steps else None
+        last = max(each.number for each in first.steps) if first.cut and first.steps else None
         return Trace(tuple(self.legs), self.cut, last)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
         """Adds one item or lot, `branch.subject`, to the trace, with its events after number
         `after`. Returns the goods to trace next, which transformations link to that item or lot."""
         steps: dict[int, Step] = {}
-        self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
+        self._follow(branch.subject, (), after, steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
         here = len(self.legs)
         if not here:
@@ -149,6 +174,7 @@ class _Tracer:
             cut, found = True, found[: max(more, 0) if self.left else 0]
         self._seen.update(each.subject for each in found)
         self.cut = self.cut or cut
+        kept = tuple(sorted(kept, key=lambda each: _moment(each.number, each.event)))
         self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
         return found
 
@@ -168,7 +194,7 @@ class _Tracer:
 
     def is_unmeasured(self, subject: str) -> bool:
         steps: dict[int, Step] = {}
-        self._follow(subject, 0, _Packing("", 1, _FOREVER, emptied=False), steps)
+        self._follow(subject, (), 0, steps)
         measured = (is_effective(it.event) and it.event.min_mc is not None for it in steps.values())
         return len(steps) <= self.left and not any(measured)
 
@@ -181,57 +207,63 @@ class _Tracer:
                         found.setdefault(subject, _Branch(subject, way, here, branch.depth + 1))
         return list(found.values())
 
-    def _follow(self, subject: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
-        history = history_of(self.state, subject)
+    def _follow(
+        self, subject: str, stays: tuple[_Packing, ...], after: int, steps: dict[int, Step]
+    ) -> None:
+        """Adds the events of `subject` after number `after` to `steps`. If it is a container of
+        the traced item, `stays` has the stay at each level up to it."""
+        history, mine = history_of(self.state, subject), 0
         if history is None:
             return
-        mine = 0
-        for number, event in self._events(subject, history, span.start, span.end):
-            ends = span.emptied and number == span.end
-            if level == 0 or ends or _concerns_content(event, subject):
-                steps.setdefault(number, Step(number, subject, level, event))
+        ends = [sorted((each.start.number, each.end.number)) for each in stays]
+        first = max([after + 1, *(each[0] for each in ends)])
+        last = min([_FOREVER, *(each[1] for each in ends)])
+        for number, event in self._events(subject, history, first, last):
+            if number > after and self._belongs(subject, stays, number, event):
+                steps.setdefault(number, Step(number, subject, len(stays), event))
                 mine += 1
             if mine > self.left:
+                last = number
                 break
-        if level == NESTED_LEVELS_MAX:
-            return
-        for packing in self._packings(subject, history, span.start, span.end):
-            if packing.end >= span.start:
-                start = max(packing.start, span.start)
-                inside = replace(packing, start=start)
-                self._follow(packing.container, level + 1, inside, steps)
-            if len(steps) > 2 * STEPS_MAX:
-                return
+        if len(stays) < NESTED_LEVELS_MAX:
+            for packing in self._packings(subject, history, first, last):
+                if all(it.covers(packing.start) or packing.covers(it.start) for it in stays):
+                    self._follow(packing.container, (*stays, packing), after, steps)
+                if len(steps) > 2 * STEPS_MAX:
+                    return
+
+    def _belongs(
+        self, subject: str, stays: tuple[_Packing, ...], number: int, event: EventEntry
+    ) -> bool:
+        if not all(each.covers(_moment(number, event)) for each in stays):
+            return False
+        if not stays or (stays[-1].emptied and number == stays[-1].end.number):
+            return True
+        is_named = _remark(self.state, subject, number) != "unnamed"
+        return is_named and _concerns_content(event, subject)
 
     def _packings(
         self, subject: str, history: History, first: int, last: int
     ) -> Iterator[_Packing]:
-        """Yields each stay of an item in a container, from event number `first` to `last`."""
-        inside = self._inside_before(subject, history, first + 1)
-        for number, event in self._events(subject, history, first + 1, last):
-            if not is_effective(event) or stays_packed(self.state, subject, number, event):
-                continue
-            if inside is not None:
-                yield self._ended(*inside, number)
-            inside = self._packed_by(subject, number, event)
-        if inside is not None:
-            yield self._ended(*inside, last)
-
-    def _inside_before(self, subject: str, history: History, first: int) -> tuple[str, int] | None:
-        """Returns (container, number of the packing event) for the item `subject` just before event
-        number `first`, or None if it was not packed."""
-        for number in numbers_before(self.state, subject, history, first):
+        """Yields each stay of an item in a container, around event numbers `first` to `last`."""
+        for number in numbers_before(self.state, subject, history, first + 1):
             event = EVENT.get(decoded(self.state), number)
-            if (
-                event
-                and is_effective(event)
-                and not stays_packed(self.state, subject, number, event)
-            ):
-                return self._packed_by(subject, number, event)
-        return None
+            if event and is_effective(event) and not _stayed(self.state, subject, number, event):
+                first = number
+                break
+        changes = [
+            (_moment(number, event), self._packed_by(subject, event))
+            for number, event in self._events(subject, history, first, last)
+            if is_effective(event) and not _stayed(self.state, subject, number, event)
+        ]
+        if any(moment.late for moment, _ in changes):
+            changes.sort()
+        for (start, container), (end, _) in pairwise([*changes, (_NEVER, None)]):
+            if container is not None:
+                yield self._ended(_Packing(container, start, end, emptied=False))
 
-    def _packed_by(self, subject: str, number: int, event: EventEntry) -> tuple[str, int] | None:
-        """Returns (container, `number`) if `event` packed `subject`, or else None."""
+    def _packed_by(self, subject: str, event: EventEntry) -> str | None:
+        """Returns the container into which `event` packed `subject`, if any."""
         if event.parent in (None, subject) or rule_of(event).effect not in ("pack", "attach"):
             return None
         # An event is also in the history of a container that it only takes goods from.
@@ -239,19 +271,20 @@ class _Tracer:
             action = self.action_at(event.transaction, event.action_index)
             if action is not None and subject not in names_in(action.items):
                 return None
-        return event.parent or "", number
+        return event.parent
 
-    def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns an item's stay in `container`, as a range of event numbers from `start` to
-        `last`. If an event in that range emptied the container, the stay ends with that event."""
-        history = history_of(self.state, container)
+    def _ended(self, stay: _Packing) -> _Packing:
+        """Returns `stay`, cut short by the first event during it that emptied the container."""
+        container, history = stay.container, history_of(self.state, stay.container)
         if history is not None and self._was_emptied(container):
-            for number, event in self._events(container, history, start + 1, last):
-                if is_effective(event) and event.action == "DELETE" and event.parent == container:
+            first, last = sorted((stay.start.number, stay.end.number))
+            for number, event in self._events(container, history, first, last):
+                is_unpacking = event.action == "DELETE" and event.parent == container
+                if is_unpacking and is_effective(event) and stay.covers(_moment(number, event)):
                     action = self.action_at(event.transaction, event.action_index)
                     if action is not None and not action.items and not action.quantities:
-                        return _Packing(container, start, number, emptied=True)
-        return _Packing(container, start, last, emptied=False)
+                        return replace(stay, end=_moment(number, event), emptied=True)
+        return stay
 
     def _was_emptied(self, container: str) -> bool:
         entry = CONTAINER.get(decoded(self.state), container)
@@ -260,8 +293,12 @@ class _Tracer:
     def _events(
         self, subject: str, history: History, first: int, last: int
     ) -> Iterator[tuple[int, EventEntry]]:
+        """Yields the events from number `first` to `last`, and their neighbors in the history."""
         state = decoded(self.state)
-        for number in numbers_between(state, subject, history, first, last):
+        before = list(islice(numbers_before(state, subject, history, first), LOOK_BACK_MAX))
+        between = numbers_between(state, subject, history, first, last)
+        beyond = numbers_between(state, subject, history, max(first, last + 1), _FOREVER)
+        for number in chain(reversed(before), between, islice(beyond, LOOK_BACK_MAX)):
             event = EVENT.get(state, number)
             if event is not None:
                 yield number, event
@@ -346,20 +383,28 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
         yield from reversed(numbers[: bisect_left(numbers, first)])
 
 
-def is_effective(event: EventEntry) -> bool:
-    """Returns True for a state-changing (binding) event that is neither reversed nor a reversal."""
-    return event.binding and event.error is None and not event.declares_error
-
-
 def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
     """Returns True if `event`, which has this `number` in the history of `item`, left the item in
-    whichever container it was in."""
+    whichever container the ledger had it in."""
+    return _remark(state, item, number) in {"passed", "repeated", "borrowed"} or _stayed(
+        state, item, number, event
+    )
+
+
+def _remark(state: StateReader, item: str, number: int) -> str | None:
+    entry = REMARK.get(decoded(state), number, item)
+    return None if entry is None else entry.kind
+
+
+def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if, at the time of `event`, `item` stayed in whichever container it was in."""
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
     if effect in PACKING:
         return effect == "detach" and event.parent == item
-    return effect in ("observe", "accept") or event.parent not in (None, item)
+    is_seen = effect in ("observe", "accept") or event.parent not in (None, item)
+    return is_seen or _remark(state, item, number) == "repeated"
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:

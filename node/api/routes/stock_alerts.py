@@ -9,8 +9,14 @@ from ledger.schema.stock import MOVEMENT, NOTICE
 from ledger.state import decoded
 from ledger.supply.custody import gtin_of
 from ledger.supply.naming import product_name
-from ledger.supply.queries.alerts import Found, Source, SupplyAlert, SupplyAlertKind, View
-from ledger.supply.queries.movements import Movements, event_and_lot, recorded_ms
+from ledger.supply.queries.alerts import (
+    Found,
+    Source,
+    SupplyAlert,
+    SupplyAlertKind,
+    View,
+)
+from ledger.supply.queries.movements import Movements, event_and_lot, is_late, recorded_ms
 from node.api.routes.stock_list import notice_of, notices, stock_list
 
 
@@ -33,7 +39,10 @@ def _taken_in(view: View, after: bytes, movements: Movements) -> Found:
         if key > after and (entry := decoded(view.state).read(key, MOVEMENT)):
             number, lot = event_and_lot(key)
             since_ms = recorded_ms(view.state, number)
-            yield key, (SupplyAlert("export.taken_in", lot, since_ms, (entry.organization,)),)
+            kind: SupplyAlertKind = (
+                "shipment.corrected" if is_late(view.state, number) else "export.taken_in"
+            )
+            yield key, (SupplyAlert(kind, lot, since_ms, (entry.organization,)),)
 
 
 def _low_stock(view: View, after: bytes, movements: Movements, rows: list[StockRow]) -> Found:

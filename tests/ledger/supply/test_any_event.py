@@ -12,6 +12,7 @@ from ledger.supply.amounts import millionths
 from ledger.supply.holdings import location_of
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.queries import items
+from tests.ledger.harness import START_MS
 from tests.ledger.supply.harness import ROLES, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support import campaign
@@ -33,6 +34,8 @@ def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:
     fields: dict[str, Any] = {"disposition": rng.choice(DISPOSITIONS)}
     if not listed or rng.random() < 0.2:
         fields["quantities"] = quantities((lot(), rng.randint(1, 9), 0, ""))
+    if rng.random() < 0.4:
+        fields["event_time_ms"] = rng.randint(START_MS, chain.timestamp_ms)
     who = rng.choice(MEMBERS)
     if listed and rng.random() < 0.6:
         who = chain.custody(listed[0]).custodian

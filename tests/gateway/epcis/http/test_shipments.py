@@ -63,8 +63,8 @@ async def test_file_has_what_was_inside_when_it_was_shipped(market: Market) -> N
         events.making(MANUFACTURER, BULK, "100", "", "", AT_MS - 5) | {"ilmd": ilmd},
         events.packing(MANUFACTURER, case, [emptied], AT_MS - 4),
         events.unpacking(MANUFACTURER, case, AT_MS - 4),
-        events.packing(MANUFACTURER, case, [kept, taken], AT_MS + 9)
-        | bulk,  # a clock that is ahead
+        events.packing(MANUFACTURER, case, [taken], AT_MS - 4),
+        events.packing(MANUFACTURER, case, [kept], AT_MS + 9) | bulk,  # a clock that is ahead
         events.unpacking(MANUFACTURER, case, AT_MS - 3) | {"childEPCs": [names.link(taken)]},
         events.packing(MANUFACTURER, pallet, [case], AT_MS - 2),
     ):

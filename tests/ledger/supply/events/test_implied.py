@@ -5,12 +5,14 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK, Result
 from ledger.schema.goods import CONTAINER, DISPENSING, HOLDING, ITEM, SHIPMENT, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
 from ledger.supply.events.shipping import DUE_MS_MAX
+from ledger.supply.histories import NO_HISTORY
 from ledger.supply.queries import items as queries
 from ledger.supply.queries.alerts import alerts
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
@@ -78,8 +80,10 @@ def goods(chain: SupplyHarness) -> list[Any]:
 
 
 def entries(chain: SupplyHarness) -> list[Any]:
-    tables = (ITEM, CONTAINER, HOLDING, SHIPMENT)
-    return [list(chain.state.scan(table.prefix)) for table in tables]
+    """Returns the state of all goods, without their histories."""
+    items = [replace(it, history=NO_HISTORY, dated_ms=0) for _, it in ITEM.scan(chain.state)]
+    boxes = [replace(it, scanned_ms=0) for _, it in CONTAINER.scan(chain.state)]
+    return [items, boxes, *(list(chain.state.scan(it.prefix)) for it in (HOLDING, SHIPMENT))]
 
 
 EFFECTS = {

@@ -66,7 +66,7 @@ def test_case_that_is_opened_for_one_pack_leaves_its_pallet(chain: SupplyHarness
     assert chain.capture("manufacturer", repacked).ok
     for each in (PALLET, box, CASE):
         assert chain.ship("manufacturer", "pharmacy", each).ok
-    for item, expected in ((one, [1, 2, 3, 4, 6]), (two, [1, 2, 3, 4, 7])):
+    for item, expected in ((one, [1, 2, 3, 4, 6]), (two, [1, 2, 3, 7])):
         found = trace(chain.state, item, lambda *_: repacked)
         assert found is not None
         assert numbers(found) == expected

@@ -1,0 +1,286 @@
+"""Applies a *late* event, one that arrives after events that happened later (ADR 0077).
+
+A late event is judged by who had the goods at its time, and never overrides a later event that
+names the same item. For such an item, it only completes the history. An item that merely traveled
+on inside a container was never seen there, so the late event corrects its place.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from chain.errors import Rejected
+from chain.types import DAY_MS
+from ledger.schema.goods import ITEM, REMARK, RemarkEntry
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.picking import custody, is_untouched, pick
+from ledger.supply.events.relocating import Place, overtaken, relocate
+from ledger.supply.events.steps import RETURNED, is_export
+from ledger.supply.naming import names_in
+from ledger.supply.quality.roles import may_hold
+from ledger.supply.timeline import Move
+
+LATE_MS: Final = 3 * DAY_MS
+"""For how long after an event was recorded an earlier one can still be put before it."""
+_ORDERED: Final = ("pack", "unpack", "ship", "receive", "accept", "finish", "use", "transform")
+_RECEIPTS: Final = ("receive", "accept")
+
+
+class Late:
+    """Puts the current event in its place among the events that its items already have."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._timeline = context.timeline
+        self._taken: dict[str, RemarkEntry] = {}
+        self._effect = context.rule.effect
+        self._member = context.organization
+        self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
+
+    def arrange(self) -> None:
+        """Skips the items that have later events, and takes back those that left only on paper."""
+        action = self._context.action
+        if self._effect not in _ORDERED or action.vouched:
+            return
+        is_whole = action.parent is not None and self._parent is None
+        items = dict.fromkeys([action.parent or ""] if is_whole else names_in(action.items))
+        if self._parent is not None and self._is_late(self._parent) and self._had(self._parent):
+            if self._later(self._parent):
+                self._borrow(self._parent)
+            else:
+                self._take_back(self._parent)
+        for item in filter(self._is_late, items):
+            later = self._later(item)
+            if item == self._parent or not self._had(item) or not self._leads_to(item, later):
+                self._check_order(item)
+            elif later:
+                self._pass_over(item)
+            elif self._has_left(item, items):
+                self._take_back(item)
+
+    def load(self, number: int) -> None:
+        """Prepares the reversal of the late event `number`."""
+        context = self._context
+        for item in context.named():
+            remark = REMARK.get(context.state, number, item)
+            if remark is not None and remark.kind == "passed":
+                context.passed.append(item)
+            elif remark is not None and remark.kind == "taken":
+                self._taken[item] = remark
+            elif remark is not None and remark.kind == "borrowed":
+                if not self._had(item):
+                    raise Rejected("supply.not_undoable", "parent")
+                context.borrowed = item
+
+    def give_back(self, number: int, guard: Callable[[str], None]) -> None:
+        """Returns the items that the reversed event `number` took back to where they were.
+        `guard` rejects an item that has had other events since."""
+        context = self._context
+        for item, remark in reversed(self._taken.items()):
+            guard(item)
+            if context.known(item).packed:
+                continue  # The reversal has packed it again.
+            context.in_hand(item)
+            there = Place(remark.custodian or self._member)
+            if remark.packed is not None:
+                around = custody(context, remark.packed.container)
+                if not all(
+                    is_untouched(context, number, it) for it in (around.item, *around.containers)
+                ):
+                    raise Rejected("supply.not_undoable", "event")
+                there = self._place_of(around.item)._replace(packed=remark.packed)
+            relocate(context, item, Place(self._member), there)
+
+    @contextmanager
+    def borrowing(self) -> Iterator[None]:
+        """Hands the member a container that has moved on, while the event fills or empties it."""
+        context, parent = self._context, self._context.borrowed
+        if parent is None:
+            yield
+            return
+        there, here = self._place_of(parent), Place(self._member)
+        before = context.container(parent)
+        relocate(context, parent, there, here)
+        yield
+        after = context.container(parent)
+        if there.packed and (
+            after.levels >= context.container(there.packed.container).levels
+            or after.worst_ms > max(before.worst_ms, 0)
+        ):
+            raise overtaken()  # The bounds that the outer containers keep would no longer hold.
+        emptyings = [it for it in self._timeline.emptyings(parent) if it.at_ms > context.at_ms]
+        if emptyings and self._effect == "pack" and not context.action.declares_error:
+            for item in names_in(context.action.items):
+                if item not in context.skipped:
+                    self._take_out(item, emptyings[0].member)
+        relocate(context, parent, here, there)
+
+    def _borrow(self, parent: str) -> None:
+        context, later = self._context, self._later(parent)
+        holder = custody(context, parent).custodian
+        is_refilled = any(
+            it.is_filling and (it.member == holder or holder != self._member) for it in later
+        )
+        if not (context.action.items or context.action.quantities):
+            self._check_unseen(parent)
+            if is_refilled:
+                raise overtaken()  # A container has only totals, so new contents look like old.
+        context.borrowed = parent
+        self._remark(parent, RemarkEntry("borrowed"))
+        if not all(each.is_filling for each in later):
+            self._leave_old_container(parent)
+
+    def _has_left(self, item: str, listed: dict[str, None]) -> bool:
+        """Returns True if the event means that `item` did not travel on with its container."""
+        containers = self._timeline.locate(item, self._context.at_ms)[1]
+        if any(each in listed for each in containers) and self._effect != "unpack":
+            return False
+        # Scanning the contents on arrival, or listing them again, opens nothing.
+        is_repeat = self._effect == "pack" and containers[:1] == [self._parent]
+        return not is_repeat and self._effect not in _RECEIPTS
+
+    def _later(self, item: str) -> list[Move]:
+        """Returns the moves of an item after the event, unless they are only paperwork."""
+        at_ms, member = self._context.at_ms, self._member
+        later = self._timeline.after(item, at_ms)
+        # A delivery is often booked, or announced again, after the goods were put to use.
+        is_paperwork = all(
+            it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
+            for it in later
+        )
+        is_dispensing = self._context.rule.who == "dispenser"
+        is_round_trip = any(
+            it.member == self._context.action.receiver or (is_dispensing and it.is_return)
+            for it in later
+        )
+        if later and is_paperwork and not is_round_trip:
+            last, _ = self._timeline.locate(item, at_ms)
+            receipts = [it for it in later if it.member == member]
+            if last is not None and len(receipts) <= (last.effect == "ship"):
+                return []
+        return later
+
+    def _is_late(self, item: str) -> bool:
+        """Returns True if the item or a container around it has an event with a later time."""
+        for _ in range(NESTED_LEVELS_MAX + 1):
+            entry = self._context.state.read(ITEM.key(item), ITEM)
+            if entry is None or entry.status == "undone":
+                return False
+            if entry.dated_ms > self._context.at_ms:
+                return True
+            if entry.packed is None:
+                break
+            item = entry.packed.container
+        return False
+
+    def _had(self, item: str) -> bool:
+        """Returns True if the member had the item at the event's time, and may still say so."""
+        context = self._context
+        move, containers = self._timeline.locate(item, context.at_ms)
+        later = [it for each in (item, *containers) for it in self._later(each)]
+        if move is None and item == self._parent and later and self._effect == "pack":
+            # A later packing arrived first, and created the container.
+            move = later[0]._replace(holder=later[0].member, status="active")
+        if move is None or move.holder != self._member or not later:
+            return False
+        if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
+            return False
+        is_return = self._effect == "receive" and context.action.disposition == RETURNED
+        return is_return or move.status in context.rule.before
+
+    def _leads_to(self, item: str, later: list[Move]) -> bool:
+        """Returns True if an item's `later` moves can follow the event. If they cannot, an event in
+        between is missing, or the serial number was used twice."""
+        if not later or self._effect in {"pack", "unpack"}:
+            # A packing line may report a case's contents after the case is on its pallet.
+            return not (later and self._effect == "pack" and all(it.is_filling for it in later))
+        action, first = self._context.action, later[0]
+        if self._effect == "ship" and not is_export(action):
+            last, _ = self._timeline.locate(item, self._context.at_ms)
+            is_relayed = first.is_rescan or (
+                last is not None and last.is_late and last.effect == "ship"
+            )
+            return (is_relayed and first.member != self._member) or any(
+                each.member == action.receiver
+                or (each.member == self._member and each.effect in {*_RECEIPTS, "unpack"})
+                for each in later
+            )
+        if first.member != self._member:
+            return False
+        if self._effect == "use":
+            return later[-1].status != "active"
+        if self._context.rule.status == "dispensed":
+            return first.is_return or first.status == "administered"
+        return self._effect in _RECEIPTS
+
+    def _check_order(self, item: str) -> None:
+        """Rejects moving an item that the member has only because it came around again later."""
+        context = self._context
+        if self._effect not in {"ship", "pack"} or is_export(context.action):
+            return
+        if not may_hold(context.state, custody(context, item).outer, self._member):
+            return  # The event's own rule rejects it, and that may be evidence of fraud.
+        for each in self._timeline.after(item, context.at_ms):
+            is_elsewhere = each.effect in _RECEIPTS or each.member == context.action.receiver
+            if is_elsewhere and each.member != self._member:
+                raise overtaken()
+
+    def _pass_over(self, item: str) -> None:
+        context = self._context
+        context.skipped[item] = None
+        context.passed.append(item)
+        context.write(item, context.known(item))
+        self._remark(item, RemarkEntry("passed"))
+        if self._effect not in _RECEIPTS:
+            self._leave_old_container(item)
+        found, last = custody(context, item), self._later(item)[-1]
+        is_loose = found.status == "active" and not found.containers
+        is_ours = is_loose and may_hold(context.state, found.outer, self._member)
+        if is_ours and last.effect in _RECEIPTS and last.member == context.action.receiver:
+            # The receipt of this shipping was mistaken for that of an earlier one.
+            relocate(context, item, self._place_of(item), Place(last.member))
+
+    def _leave_old_container(self, item: str) -> None:
+        """Unpacks an item that was loose at the event's time and has not been packed since."""
+        later = self._later(item)
+        is_loose = all(each.is_filling or each.effect in {*_RECEIPTS, "unpack"} for each in later)
+        if is_loose and self._context.known(item).packed:
+            self._take_out(item, later[-1].holder)
+
+    def _take_back(self, item: str) -> None:
+        context, found = self._context, custody(self._context, item)
+        self._check_unseen(item)
+        self._take_out(item, self._member)
+        context.write(item, context.known(item))
+        self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
+
+    def _check_unseen(self, item: str) -> None:
+        """Rejects taking back a pack, or a container's contents, that another member has seen."""
+        context, found = self._context, custody(self._context, item)
+        entry = found.entry
+        seen_ms = context.container(item).scanned_ms if entry.contains else entry.dated_ms
+        if seen_ms > context.at_ms and found.custodian != self._member:
+            raise overtaken()
+
+    def _take_out(self, item: str, member: str) -> None:
+        context, source = self._context, self._place_of(item)
+        if source.packed is not None:
+            pick(context, source.packed.container, [item])
+        relocate(context, item, source._replace(packed=None), Place(member))
+
+    def _place_of(self, item: str) -> Place:
+        context, found = self._context, custody(self._context, item)
+        context.touch_containers(found.containers)
+        export = None
+        if found.status not in {"active", "destroyed"}:
+            # Changing what went into a patient or a product could hide them from a recall.
+            last, _ = self._timeline.locate(found.outermost, context.now_ms)
+            if last is None or not last.status == found.status == "exported":
+                raise overtaken()
+            export = last.number
+        return Place(found.custodian, found.shipment, found.status, found.entry.packed, export)
+
+    def _remark(self, item: str, entry: RemarkEntry) -> None:
+        self._context.is_late = True
+        REMARK.put(self._context.state, self._context.number, item, entry=entry)

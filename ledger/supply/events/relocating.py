@@ -1,0 +1,97 @@
+"""Moves an item straight to another place, to correct the state for a late event.
+
+Nothing here checks who may do that. `ledger.supply.events.late` decides.
+"""
+
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from ledger.schema.goods import EXPORT, ITEM, Content, DispensingEntry, Packed
+from ledger.schema.supply_fields import Status
+from ledger.supply.blocked import count_blocked
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.picking import count_inside, custody
+from ledger.supply.events.shipping import read_shipment, write_shipment
+from ledger.supply.holdings import in_transit, location_of
+from ledger.supply.tallies import Tally
+
+_LOT_COST: Final = 16
+"""The work of moving one lot (`ledger.supply.events.metering`)."""
+
+
+class Place(NamedTuple):
+    """Where an item is. `export` is the number of the event that sold it to an outsider."""
+
+    custodian: str
+    shipment: int | None = None
+    status: Status = "active"
+    packed: Packed | None = None
+    export: int | None = None
+
+
+def overtaken() -> Rejected:
+    """Returns the rejection of a late event for which the state cannot be corrected."""
+    return Rejected("supply.overtaken", "event_time_ms")
+
+
+def relocate(context: EventContext, item: str, source: Place, target: Place) -> None:
+    """Moves `item` and its contents from `source`, where it is now, to `target`."""
+    entry, goods = context.known(item), Tally()
+    context.tally(item, entry, goods)
+    assert context.state.meter is not None, "only events move goods"
+    context.state.meter.spend(_LOT_COST * (len(goods.classes()) + 1))
+    context.settle()
+    if source.packed:
+        around = custody(context, source.packed.container)
+        count_inside(context, around, [(item, entry)], -1)
+        if around.holds and source.status == "active" and source.shipment is None:
+            # Unlike in an unpacking, the item does not inherit these holds.
+            count_blocked(context.state, source.custodian, goods.blocked, 1)
+            count_blocked(context.state, source.custodian, goods.contents(), -1)
+    _count(context, source, goods, -1)
+    context.moves.carry(goods, _location(context, source), _location(context, target))
+    context.settle()
+    _count(context, target, goods, 1)
+    entry = replace(entry, custodian=target.custodian, shipment=target.shipment)
+    entry = replace(
+        entry, packed=target.packed, status="active" if target.packed else target.status
+    )
+    ITEM.put(context.state, item, entry=entry)
+    if target.packed:
+        around = custody(context, target.packed.container)
+        goods.add(context.container(around.outermost).contents)
+        context.check_lots(len(goods.classes()))
+        count_inside(context, around, [(item, entry)], 1)
+
+
+def _location(context: EventContext, place: Place) -> str:
+    if place.shipment is None:
+        return location_of(place.custodian, place.status)
+    return in_transit(place.custodian, read_shipment(context.state, place.shipment).receiver)
+
+
+def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None:
+    """Adds `goods` to the shipment or export at `place`, or subtracts them if `sign` is -1."""
+    state, moved = context.state, goods.contents()
+
+    def changed(contents: tuple[Content, ...], change: tuple[Content, ...]) -> tuple[Content, ...]:
+        tally = Tally(contents)
+        tally.add(change, sign)
+        context.check_lots(len(tally.classes()))
+        if min([0, *tally.pieces.values(), *tally.amounts.values()]) < 0:
+            raise overtaken()
+        return tally.contents()
+
+    if place.shipment is not None:
+        it = read_shipment(state, place.shipment)
+        it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
+        write_shipment(state, place.shipment, replace(it, items=it.items + sign))
+    if place.export is not None:
+        for each in moved:
+            key = each.item_class, place.custodian, place.export
+            sold = EXPORT.get(state, *key) or DispensingEntry(0, None)
+            left = changed((Content(each.item_class, sold.pieces, sold.amount),), (each,))
+            entry = DispensingEntry(left[0].pieces, left[0].amount) if left else None
+            EXPORT.put(state, *key, entry=entry)

@@ -1,0 +1,127 @@
+"""Says where an item was at a past time, from its history in the order of event times."""
+
+from typing import Final, NamedTuple
+
+from chain.errors import Rejected
+from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, REMARK, EventEntry
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
+from ledger.state import EntryReader
+from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
+from ledger.supply.histories import latest
+
+LOOK_BACK_MAX: Final = 64
+"""How many of an item's latest events are put in order."""
+READS_MAX: Final = 32_768
+"""How many history entries one event may read, across all of its items."""
+
+
+class Move(NamedTuple):
+    """What event `number` says about an item: `member` left it with `status`, either in `container`
+    or in the hands of, or on its way to, `holder`. Moves sort by time."""
+
+    at_ms: int
+    number: int
+    effect: Effect
+    member: str
+    holder: str
+    status: Status
+    container: str | None
+    recorded_ms: int
+    is_return: bool
+    is_late: bool
+    is_rescan: bool
+    """True for a receipt that moved nothing, and so may have left the item in its container."""
+
+    @property
+    def is_filling(self) -> bool:
+        """True if the event packed goods into the item."""
+        return self.effect == "pack" and self.container is None
+
+
+def time_of(event: EventEntry) -> int:
+    """Returns when an event happened, which cannot be after the ledger recorded it."""
+    return min(event.event_time_ms, event.recorded_ms)
+
+
+def is_effective(event: EventEntry) -> bool:
+    """Returns True for a state-changing (binding) event that is neither reversed nor a reversal."""
+    return event.binding and event.error is None and not event.declares_error
+
+
+class Timeline:
+    """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries."""
+
+    def __init__(self, state: EntryReader) -> None:
+        self._state = state
+        self._moves: dict[str, list[Move]] = {}
+        self._emptyings: dict[str, list[Move]] = {}
+        self._reads = 0
+
+    def after(self, item: str, at_ms: int) -> list[Move]:
+        """Returns the moves after `at_ms` that name `item` itself, oldest first."""
+        return [each for each in self._moves_of(item) if each.at_ms > at_ms]
+
+    def locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
+        """Returns the move that determined who had `item` at `at_ms`, or None if that is unknown,
+        and the containers around it at that time, innermost first."""
+        containers: list[str] = []
+        for _ in range(NESTED_LEVELS_MAX + 1):
+            moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
+            last = max((it for it in moves if not it.is_rescan), default=None)
+            if last is None or last.container is None:
+                return max(moves, default=None), containers
+            item = last.container
+            for emptying in self.emptyings(item):
+                if last < emptying and emptying.at_ms <= at_ms:
+                    return emptying, containers
+            containers.append(item)
+        return None, containers
+
+    def emptyings(self, container: str) -> list[Move]:
+        """Returns the moves that took everything out of `container`, oldest first."""
+        if container not in self._emptyings:
+            entry, moves = CONTAINER.get(self._state, container), self._moves_of(container)
+            generations = range(0 if entry is None else entry.generation)[::-1][: len(moves)]
+            found = [EMPTIED.get(self._state, container, each) for each in generations]
+            numbers = [each.event for each in found if each is not None]
+            self._emptyings[container] = [each for each in moves if each.number in numbers]
+        return self._emptyings[container]
+
+    def _moves_of(self, item: str) -> list[Move]:
+        if item not in self._moves:
+            entry = ITEM.get(self._state, item)
+            numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX) if entry else ()
+            self._reads += len(numbers)
+            if self._reads > READS_MAX:
+                raise Rejected("supply.overtaken", "items")
+            self._moves[item] = sorted(filter(None, (self._move(item, it) for it in numbers)))
+        return self._moves[item]
+
+    def _move(self, item: str, number: int) -> Move | None:
+        event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
+        # The event that is being executed is not stored yet.
+        if event is None or not is_effective(event):
+            return None
+        rule, is_child = rule_of(event), event.parent not in (None, item)
+        if rule.effect in ("observe", "attach", "detach"):
+            return None
+        # An implied opening is only a guess about where the container was.
+        if remark is not None and remark.kind == "unnamed" and rule.effect != "receive":
+            return None
+        if is_child and rule.effect not in ("pack", "unpack"):
+            return None
+        return Move(
+            time_of(event),
+            number,
+            rule.effect,
+            event.organization,
+            (event.receiver if rule.effect == "ship" else None) or event.organization,
+            "exported" if is_export(event) else rule.status,
+            event.parent if is_child and rule.effect == "pack" else None,
+            event.recorded_ms,
+            rule.effect == "receive" and event.disposition == RETURNED,
+            event.late,
+            remark is not None
+            and remark.kind == "repeated"
+            and rule.effect in ("receive", "accept"),
+        )

@@ -1,0 +1,140 @@
+"""A late event is judged as of its time, and never overrides a later one (ADR 0077)."""
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from chain.block import OK
+from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
+from ledger.supply.events.late import LATE_MS
+from ledger.supply.queries import items
+from tests.ledger.harness import DictState
+from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
+
+MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
+ITEMS = {**{it: pack(it) for it in "abc"}, "case": "urn:case", "pallet": "urn:pallet"}
+Story = list[tuple[str, SupplyCapture]]
+
+
+def begin(chain: SupplyHarness, text: str) -> Story:
+    """Gives the manufacturer pack c, 5 bags, and a case with packs a and b and 5 more bags. Returns
+    the events in `text`, dated in their order. A number is an amount of bags."""
+    at_ms, bags = chain.timestamp_ms - 100, quantities((lot(), 10, 0, ""))
+    assert chain.commission("manufacturer", *map(pack, "abc"), quantities=bags, event_time_ms=0).ok
+    story = []
+    for index, line in enumerate(f"M packing case a b 5, {text}".split(", ")):
+        who, step, *words = line.split()
+        named = [ITEMS[each] for each in words if each in ITEMS]
+        fields: dict[str, Any] = {
+            "event_time_ms": at_ms + index,
+            "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
+            "receiver": MEMBERS.get(words[-1]),
+            "disposition": next((it for it in words if it.endswith("ed")), None),
+            "tag": TAG if step in {"dispensing", "administering"} else None,
+        }
+        if step.endswith("packing"):
+            action: Any = "ADD" if step == "packing" else "DELETE"
+            event = chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
+        else:
+            event = chain.event("object", "OBSERVE", step, named, **fields)
+        story.append((MEMBERS[who], event))
+    assert chain.capture(*story[0]) == OK
+    return story[1:]
+
+
+def goods(chain: SupplyHarness) -> list[Any]:
+    found = [chain.custody(pack(each)) for each in "abc"]
+    return [
+        [(each.containers, each.custodian, bool(each.shipment), each.status) for each in found],
+        items.holders(chain.state, lot(), limit=9),
+        [sorted(str(it) for _, it in table.scan(chain.state)) for table in (DISPENSING, EXPORT)],
+    ]
+
+
+CORRECTIONS = (
+    "M packing case c 2, M shipping case H, H receiving case",
+    "M unpacking case a 2, M shipping case H, H receiving case",
+    "M unpacking case a, M shipping case H",
+    "M shipping a W, M shipping case H, H receiving case",
+    "M packing case c, M shipping case outside",
+    "M unpacking case a, M shipping case outside",
+    "M unpacking case a, M packing pallet case, M shipping pallet H",
+    "M shipping a W, M shipping case H, H unpacking case",
+)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *CORRECTIONS,
+        "M packing case c, M shipping case H, H unpacking case",
+        "M shipping case H, H unpacking case, H shipping case M",
+        "M packing case c, M unpacking case c, M shipping case H",
+        "M shipping c W, W shipping c M, M receiving c, M shipping c H",
+        "M shipping c H, H dispensing c, H administering c",
+        "M shipping c H, H dispensing c, H receiving c returned, H dispensing c",
+        "M shipping c H, H dispensing c partially_dispensed, H destroying c",
+    ],
+)
+def test_every_order_of_arrival_gives_the_same_goods(chain: SupplyHarness, text: str) -> None:
+    story, results = begin(chain, text), []
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        results.append(goods(chain))
+        assert (waiting, results[-1]) == ([], results[0]), [story.index(it) for it in order]
+
+
+@pytest.mark.parametrize("text", CORRECTIONS)
+def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, text: str) -> None:
+    (who, late), *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in rest)
+    before, start = goods(chain), dict(chain.state.scan(b""))
+    assert not chain.capture("pharmacy", late).ok
+    assert chain.capture(who, late) == OK
+    assert goods(chain) != before
+    assert chain.declare(who, late) == OK
+    assert goods(chain) == before
+    chain.state = DictState(start)
+    chain.timestamp_ms += LATE_MS
+    assert not chain.capture(who, late).ok
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [
+        ("M shipping c P, M shipping c H, H receiving c", "not_custodian"),
+        ("M shipping a P, M shipping case H, H receiving a", "not_custodian"),
+        ("M shipping c outside, M shipping c H, H receiving c", "not_custodian"),
+        ("W shipping c H, M shipping c H, H receiving c", "not_custodian"),
+        ("M unpacking case a, M shipping case H, H dispensing case", "overtaken"),
+        ("M unpacking case, M packing case c", "overtaken"),
+    ],
+)
+def test_backdating_changes_no_later_fact(chain: SupplyHarness, text: str, code: str) -> None:
+    late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in rest)
+    assert chain.capture(*late).code == f"supply.{code}"
+
+
+@pytest.mark.parametrize("scan", ["H receiving a", "H receiving case a", "H stocking a"])
+def test_a_scanned_pack_cannot_be_taken_back(chain: SupplyHarness, scan: str) -> None:
+    for late in ("M unpacking case a", "M unpacking case", "M shipping a P"):
+        start = dict(chain.state.scan(b""))
+        first, *rest = begin(chain, f"{late}, M shipping case H, H receiving case, {scan}")
+        assert all(chain.capture(*each).ok for each in rest)
+        chain.capture(*first)
+        assert chain.custody(pack("a")).custodian == "hospital", late
+        chain.state = DictState(start)
+
+
+@pytest.mark.parametrize("use", ["H dispensing c", "H shipping c P", "H packing pallet c"])
+def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, use: str) -> None:
+    shipping, using, receipt = begin(chain, f"M shipping c H, {use}, H receiving c")
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    before = goods(chain)[0]
+    assert chain.capture(*using) == OK
+    assert goods(chain)[0] != before
