@@ -18,7 +18,7 @@ from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.creation import Settings, make_testnet
 from testnet.goods import events, names
 from testnet.goods.truckload import as_xml, truckload
-from testnet.network import await_agreement, await_ready, operating, start, stop_all
+from testnet.network import await_agreement, await_ready, kill_started, operating, start, stop_all
 
 CASES: Final = 1_000
 CASE_PACKS: Final = 40
@@ -32,8 +32,8 @@ async def capture_truckload(path: Path, cases: int) -> tuple[float, float]:
     and the peak memory of the largest node until then, in MB. Raises unless the shipment file lists
     every pack, and the receiver can receive the pallets."""
     testnet = make_testnet(path, Settings(4))
+    started = start(testnet, [node.name for node in testnet.nodes])
     try:
-        started = start(testnet, [node.name for node in testnet.nodes])
         await await_ready(testnet, started, lambda _: None)
         goods = await Goods.open(testnet)
         product, builder = goods.product, goods.builder(_RECEIVER)
@@ -55,6 +55,7 @@ async def capture_truckload(path: Path, cases: int) -> tuple[float, float]:
         return taken_s, peak_mb
     finally:
         stop_all(testnet)
+        kill_started(started)
 
 
 async def _capture_s(transport: Transport, raw: bytes) -> float:
