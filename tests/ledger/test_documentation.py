@@ -150,6 +150,8 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.ship("manufacturer", None, pack("sold")).ok
     assert chain.commission("hospital", pack("sold"), vouched=True).ok
     assert chain.commission("pharmacy", pack("sold"), vouched=True).ok
+    foreign = pack("1", "09529999000013")
+    assert chain.commission("pharmacy", foreign, expires_ms=expires_ms, vouched=True).ok
     assert chain.commission("manufacturer", quantities=bulk).ok
     assert chain.ship("manufacturer", None, quantities=bulk).ok
     assert chain.receive("manufacturer", quantities=bulk, disposition="returned", vouched=True).ok

@@ -83,8 +83,7 @@ def test_refused_dispensings_are_recorded_and_marked(cli: SupplyCommands) -> Non
     no_amount = late | {"epcList": [], "quantityList": [{"epcClass": names.link(f"01/{other}")}]}
     for patient, event, code in (
         ("anna", late, "supply.recalled"),
-        ("anna", late, "supply.recalled"),
-        ("bert", late, "supply.recalled"),
+        ("bert", late, "supply.event_exists"),
         ("carl", no_amount, "facts.amount"),
     ):
         file = cli.document(event)

@@ -402,7 +402,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
     assert shown["note"] == CANARY, "every member can read a recall's note"
     (progress,) = (each for each in shown["progress"] if each["organization"] == "hospital-a")
     counted = [each[0]["mantissa"] for each in (progress["held"], progress["dispensed"])]
-    assert (counted, progress["dispensings"]) == ([2, 1], 2), "the refused one is recorded"
+    assert (counted, progress["dispensings"]) == ([1, 2], 2), "the refused pack is gone too"
     assert progress["acknowledgment"]["notified"] == 1
     assert recall in [
         each["id"] for each in cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]

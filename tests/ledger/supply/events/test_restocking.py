@@ -142,6 +142,7 @@ def test_a_count_waits_for_the_receipt_of_a_case(site: SupplyHarness) -> None:
     assert count(quantities=bags(30), may_wait=True).code == "supply.not_enough"
     assert site.receive("hospital", CASE) == count(quantities=bags(30), may_wait=True) == OK
     assert count(quantities=bags(9)).code == "supply.count_unclear"
+    assert count(quantities=bags(61)).code == "supply.unverified"
 
 
 def test_only_a_dispensing_of_held_goods_can_admit_a_hold(site: SupplyHarness) -> None:
