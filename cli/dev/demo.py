@@ -32,6 +32,7 @@ from testnet.transcript import Command, Shell, UnexpectedOutputError, introduced
 
 _ROOT: Final = Path(__file__).resolve().parents[2]
 _TUTORIALS: Final = {"patient": "tutorial.md", "supply": "supply.md"}
+_TODAY: Final = dt.datetime.now(dt.UTC).date()
 _POSITION: Final = re.compile(r"(height|├) +\d+")
 """Matches a block height, or the number of an event in a trace."""
 
@@ -123,7 +124,8 @@ def _shell(folder: Path, network: Testnet, run: int) -> Shell:
 
 
 def _renamed(text: str, run: int) -> str:
-    """Replaces the identifiers in a tutorial or a sample file with ones that depend on `run`."""
+    """Replaces the identifiers in a tutorial or a sample file with ones that depend on `run`, and
+    moves supply chain events to the last three days."""
 
     def renumbered(key: re.Match[str]) -> str:
         # This leaves the company prefix intact, and avoids the numbers of the sample data.
@@ -132,6 +134,10 @@ def _renamed(text: str, run: int) -> str:
 
     text = re.sub(rf"\b[03]{PREFIX}\d+", renumbered, text)  # GTINs and SSCCs
     text = re.sub(r"\b(doctor|auditor)-[ab]\b", rf"\g<0>-{run:08x}", text)  # wallets
+    # Only recent events count toward daily use.
+    text = re.sub(
+        r"2026-11-(1[678])T", lambda day: f"{_TODAY - dt.timedelta(19 - int(day[1]))}T", text
+    )
     text = text.replace("DEMO-", f"DEMO-{run:08x}-")  # record numbers
     text = text.replace("5b1c7d52", f"{run:08x}")  # resource IDs
     # With the same date of birth, the patient's brother would be a duplicate of the last run's.

@@ -1,8 +1,7 @@
 """The sample shortage: hospital A runs out of a medicine of which hospital B has too much.
 
-The ledger dates the use of stock by block time, so all sample use falls on the day that the samples
-are loaded. The average daily use then drops with each day that passes, and the stock seems to last
-longer. Hospital A starts with so little that it stays short for six days.
+The hospitals received their stock four days ago, so their use is averaged over five days. The
+average drops with each day that passes, but hospital A has so little that it stays short for weeks.
 """
 
 import datetime as dt
@@ -32,8 +31,8 @@ CASES: Final = (names.sscc(999_999_002), names.sscc(999_999_003))
 _SURPLUS: Final = names.lot(_EQUIVALENT, "T88")
 _LOTS: Final = (
     # The hospital, its lot, the days until expiry, and the packs received and used.
-    (HOSPITAL, names.lot(SCARCE, "R12"), 400, 240, 120),
-    (OTHER, _SURPLUS, 20, 60, 1),
+    (HOSPITAL, names.lot(SCARCE, "R12"), 400, 720, 600),
+    (OTHER, _SURPLUS, 20, 64, 5),
     (OTHER, names.lot(SCARCE, "R14"), 500, 200, 0),
 )
 

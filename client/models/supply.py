@@ -314,7 +314,7 @@ class DerivedLots(AboutGoods, frozen=True):
     on the ledger, not counting lots of cases that only package other products."""
 
     id: ItemClass
-    quantity: Totals
+    quantity: tuple[Amount, ...]
     outcomes: tuple[DerivedLot, ...]
     cut: bool
 

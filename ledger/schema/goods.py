@@ -12,7 +12,6 @@ from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
     EARLIER_DATES_MAX,
-    EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
     GROUPS_MAX,
     LOTS_MAX,
@@ -604,7 +603,7 @@ class EventEntry(Record, frozen=True):
     dispensed, or took them back into stock, `before` is their previous status. `error` is the
     number of the event that reversed this one or, if `declares_error` is set, of the event that
     this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
-    lot. `excursions` names the first items for which it revealed a temperature excursion.
+    lot. `excursion` is true if it revealed a temperature excursion.
     `late` is true if it was put before events that had arrived first.
     """
 
@@ -635,7 +634,7 @@ class EventEntry(Record, frozen=True):
     despite_hold: bool = False
     vouched: bool = False
     late: bool = False
-    excursions: Annotated[tuple[Item, ...], Meta(max_length=EVENT_CONTAINERS_MAX)] = ()
+    excursion: bool = False
 
 
 class LinksEntry(Record, frozen=True):

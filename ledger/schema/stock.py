@@ -1,13 +1,13 @@
-"""State entries for the movements of members' stock, and for notices of needs and offers."""
+"""State entries for members' stock, and for notices of needs and offers."""
 
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import MemberId, Milliseconds, Unsigned
-from ledger.schema.supply_fields import Amount, LotName, Status, Unit
-from ledger.schema.table import Table, terminated, text, uint64
+from chain.types import Milliseconds, Unsigned
+from ledger.schema.supply_fields import Amount, LotName
+from ledger.schema.table import Table, terminated, text
 
 CARD_LINES_MAX: Final = 128
 NOTICE_DAYS_MAX: Final = 90
@@ -41,26 +41,6 @@ class NoticeEntry(Record, frozen=True):
     posted_ms: Milliseconds
     until_ms: Milliseconds
     text: NoticeText
-
-
-Account = Literal[Status, "shipped", "usable"]
-"""Goods that have a status, are on their way to another member, or are in hand and not on hold."""
-
-
-class Change(Record, frozen=True):
-    """An increase or a decrease, in millionths of `unit`. Packs have the unit ""."""
-
-    account: Account
-    unit: Unit
-    count: int
-
-
-class MovementEntry(Record, frozen=True):
-    """What an event of `organization` did to one member's goods of a lot, and when it happened."""
-
-    organization: MemberId
-    event_time_ms: Milliseconds
-    changes: Annotated[tuple[Change, ...], Meta(max_length=32)]
 
 
 class CardLine(Record, frozen=True):
@@ -113,7 +93,7 @@ class BlockedEntry(Record, frozen=True):
 class UnnamedEntry(Record, frozen=True):
     """The packs of a serialized lot that a member reported using without giving serial numbers.
 
-    `counted` is how many of these packs are included in the member's usage. It can be less than
+    `counted` is how many of these packs have left the member's stock. It can be less than
     `dispensed` plus `administered`, because one pack can be reported as both. `twice` counts the
     packs that were reported as both by serial number. `consumed` packs went into transformations.
     All are in millionths of a pack.
@@ -130,10 +110,6 @@ UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("cl
 """The number of packs of each lot that a member gave to patients without naming serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
 """How much of a member's stock of each lot is blocked by quality holds on items or containers."""
-MOVEMENT: Final = Table(
-    "movement/", MovementEntry, terminated("member") + uint64("event") + text("class")
-)
-"""The stock journal: the quantities that each event moved. An entry never changes."""
 CARD: Final = Table("card/", CardEntry, terminated("member") + text("class"))
 """Each member's latest movements and counts of a lot without serial numbers."""
 NOTICE: Final = Table(

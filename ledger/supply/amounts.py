@@ -6,7 +6,7 @@ The rules never round. Clients that read amounts from a document round them once
 from collections.abc import Mapping
 from typing import Final
 
-from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, MANTISSA_MAX, Amount, Totals
+from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, MANTISSA_MAX, Amount
 
 LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
 """The largest amount that a lot can have, in millionths of its unit."""
@@ -37,7 +37,7 @@ def total_of(count: int, unit: str) -> Amount | None:
     return amount_of(count - count % step, unit)
 
 
-def totals_of(counts: Mapping[str, int]) -> Totals:
+def totals_of(counts: Mapping[str, int]) -> tuple[Amount, ...]:
     """Converts `counts`, each unit's quantity in millionths, to `Amount`s sorted by unit."""
     found = [total_of(counts[unit], unit) for unit in sorted(counts)]
     return tuple([each for each in found if each is not None])

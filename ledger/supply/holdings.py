@@ -21,10 +21,9 @@ from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
-from ledger.supply.journal import Journal
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
-from ledger.supply.usage import COUNT_MAX, PIECE, by_unit
+from ledger.supply.usage import COUNT_MAX, PIECE
 
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 
@@ -122,9 +121,7 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
     return True
 
 
-def _count_unnamed(
-    state: Overlay, journal: Journal, member: str, lot: str, known: UnnamedEntry
-) -> None:
+def _count_unnamed(state: Overlay, member: str, lot: str, known: UnnamedEntry) -> None:
     """Saves `known`, and takes the packs that a member gave by lot out of its stock figure.
 
     One pack can be reported twice: as dispensed with its serial number, and as administered without
@@ -142,9 +139,7 @@ def _count_unnamed(
     given = max(dispensed, known.administered - packs("dispensed"), 0)
     counted = min(given + known.consumed, left)
     UNNAMED.put(state, member, lot, entry=replace(known, counted=counted))
-    journal.add(member, lot, "dispensed", {"": counted - known.counted})
     if holding := HOLDING.get(state, lot, member):
-        journal.watch(member, lot)
         unnamed = min(counted // PIECE, holding.pieces)
         put_holding(state, lot, member, replace(holding, unnamed=unnamed))
 
@@ -237,7 +232,6 @@ class Moves:
     def write(
         self,
         request: Request,
-        journal: Journal,
         fields: Mapping[str, str],
         *,
         held_too: bool,
@@ -285,16 +279,15 @@ class Moves:
                 amount_of(sums.packed, unit),
                 amount_of(held, unit),
             )
-            self._note(journal, *at, unit)
             put_holding(state, *at, after if sums.pieces or sums.count else None)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
         members = [at for at in left if parts_of(at[1])[1] is None]
         touched = [(lot, parts_of(location)[0]) for lot, location in members]
         for lot, member in dict.fromkeys(touched + [(it, request.member) for it in self.unnamed]):
-            self._note_unnamed(state, journal, member, lot)
+            self._note_unnamed(state, member, lot)
 
-    def _note_unnamed(self, state: Overlay, journal: Journal, member: str, lot: str) -> None:
+    def _note_unnamed(self, state: Overlay, member: str, lot: str) -> None:
         known, given = UNNAMED.get(state, member, lot), self.unnamed.get(lot, {})
         twice = 0
         if (lot, ended(member, "administered")) in self._changes:
@@ -308,18 +301,7 @@ class Moves:
                 max(known.twice + twice, 0),
                 min(max(known.consumed + given.get("consumed", 0), 0), COUNT_MAX),
             )
-            _count_unnamed(state, journal, member, lot, entry)
-
-    def _note(self, journal: Journal, lot: str, location: str, unit: str) -> None:
-        """Adds the change at a location to the journal. Call it before the change is saved."""
-        member, receiver, status = parts_of(location)
-        pieces, count, _ = self._changes[lot, location]
-        if location == member:
-            journal.watch(member, lot)
-        if receiver != member:
-            journal.add(
-                member, lot, "shipped" if receiver else status, by_unit(pieces, count, unit)
-            )
+            _count_unnamed(state, member, lot, entry)
 
 
 @dataclass(slots=True)

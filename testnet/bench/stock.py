@@ -14,7 +14,6 @@ from chain.document import to_document
 from chain.types import DAY_MS
 from client.models.stock import StockList, StockRow
 from ledger.schema.goods import (
-    EVENT_COUNT,
     HOLDING,
     LOT,
     PRODUCT,
@@ -22,12 +21,11 @@ from ledger.schema.goods import (
     History,
     HoldingEntry,
     LotEntry,
-    NumberEntry,
     ProductEntry,
 )
-from ledger.schema.stock import MOVEMENT, Change, MovementEntry
 from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.movements import USAGE_DAYS, Movements
+from ledger.supply.queries.daily_use import USAGE_DAYS, Recent, totals
+from ledger.supply.queries.movements import Movement
 from ledger.supply.usage import PIECE
 from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import stock_list
@@ -52,21 +50,17 @@ def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
         store = LevelKeyValues.create(Path(folder) / "data")
         try:
-            # The node has been running since before the first event.
-            movements = Movements()
-            movements.recent(PairsState(store, known), _MEMBER, _DAY * DAY_MS)
+            recent = _recent_use()
             entries = chain(_entries(), _foreign_entries(foreign_lots))
             store.write_batch(((keyspace.STATE + key, raw) for key, raw in entries), sync=False)
             with store.snapshot() as reader:
                 for _ in range(ROUNDS):
                     started = time.thread_time()
-                    rows = stock_list(
-                        PairsState(reader, known), _MEMBER, _DAY * DAY_MS, movements=movements
-                    )
+                    rows = stock_list(PairsState(reader, known), _MEMBER, _DAY * DAY_MS, recent)
                     msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
                     times.append((time.thread_time() - started) * 1_000)
                     started = time.thread_time()
-                    state, more = PairsState(reader, known), stock_alerts(movements)
+                    state, more = PairsState(reader, known), stock_alerts(recent)
                     page = alerts(state, _MEMBER, _DAY * DAY_MS, STOCK_LOTS, more=more)
                     msgspec.json.encode(page)
                     alert_times.append((time.thread_time() - started) * 1_000)
@@ -75,6 +69,15 @@ def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
             store.close()
     assert sum(row.usable for row in rows if row.id != row.group) == STOCK_LOTS, "lots are missing"
     return statistics.median(times), statistics.median(alert_times)
+
+
+def _recent_use() -> Recent:
+    """Returns the totals of a running node, if the member uses one pack of each product a day."""
+    products, times = {}, [(_DAY - age) * DAY_MS for age in range(USAGE_DAYS)]
+    for gtin in map(names.gtin, range(PRODUCTS)):
+        used = [Movement(it, 1, "dispensed", names.lot(gtin, "L0"), quantity=PIECE) for it in times]
+        products[gtin] = totals(used, _DAY, is_supplier=False)
+    return Recent(_DAY, 1, is_supplier=False, products=products)
 
 
 def _foreign_entries(lots: int) -> Iterator[tuple[bytes, bytes]]:
@@ -93,14 +96,10 @@ def _entries() -> Iterator[tuple[bytes, bytes]]:
     """Yields the state entries (key, value) of the stock that the benchmark lists. The member has
     one pack of each lot, and the products form groups of four interchangeable ones."""
     lots = STOCK_LOTS // PRODUCTS
-    yield EVENT_COUNT.key(), EVENT_COUNT.encode(NumberEntry(USAGE_DAYS))
     for number in range(PRODUCTS):
         gtin, about = names.gtin(number), (f"Medicine {number}, 5 mg", "", str(number // 4))
         product = ProductEntry("manufacturer", None, 0, None, True, None, None, 0, (), *about)
         yield PRODUCT.key(gtin), PRODUCT.encode(product)
-        for age in range(USAGE_DAYS):
-            used = MovementEntry(_MEMBER, (_DAY - age) * DAY_MS, (Change("dispensed", "", PIECE),))
-            yield MOVEMENT.key(_MEMBER, age + 1, names.lot(gtin, "L0")), MOVEMENT.encode(used)
         for index in range(lots):
             name, expires_ms = names.lot(gtin, f"L{index}"), (_DAY + 1 + 30 * index) * DAY_MS
             lot = LotEntry(gtin, expires_ms, None, 1, None, 0, (), History((1, 2, 3), 0))

@@ -22,7 +22,6 @@ from ledger.schema.goods import (
     SupplyCapture,
 )
 from ledger.schema.record import CATEGORY
-from ledger.schema.supply_fields import EVENT_CONTAINERS_MAX
 from ledger.supply.custody import claim_on
 from ledger.supply.dispensings import indexes_of
 from ledger.supply.events import (
@@ -256,9 +255,8 @@ def _record(context: EventContext, error: int | None) -> None:
         vouched=action.vouched,
         despite_hold=action.despite_hold,
         late=context.is_late,
-        excursions=tuple(context.excursions[:EVENT_CONTAINERS_MAX]),
+        excursion=context.excursion,
     )
-    context.journal.write(context.number, context.organization, context.at_ms)
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
     state.write(_number_key(context), EVENT_NUMBER, number)

@@ -182,7 +182,6 @@ def _annul(event: EventContext, found: Custody) -> None:
     item, vouch, holder = found.item, found.entry.vouch, found.custodian
     assert vouch is not None, "only an intake can be annulled"
     context = EventContext(event.request, holder, event.action, event.rule, event.number)
-    context.journal = event.journal
     if found.containers:
         pick(context, found.containers[0], [item])
     if found.shipment is not None:

@@ -54,7 +54,6 @@ from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import RETURNED, Rule, is_count
 from ledger.supply.histories import append_event
 from ledger.supply.holdings import Moves, parts_of
-from ledger.supply.journal import Journal
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
@@ -80,13 +79,12 @@ class EventContext:
         "before",
         "borrowed",
         "cards",
-        "excursions",
+        "excursion",
         "foreign_prefixes",
         "guard",
         "is_held",
         "is_late",
         "is_report",
-        "journal",
         "moves",
         "now_ms",
         "number",
@@ -123,9 +121,8 @@ class EventContext:
         """The items that a late event does not move, because they have later events."""
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
         self.moves = Moves()
-        self.journal = Journal(self.state)
-        self.excursions: list[str] = []
-        """The items for which the event has revealed a temperature excursion."""
+        self.excursion = False
+        """Whether the event has revealed a temperature excursion."""
         verdict = verdict_of(action)
         self.verdict = None if action.vouched and verdict == "release" else verdict
         """Whether the event puts its goods on quality hold, releases them, or neither (None). An
@@ -429,9 +426,7 @@ class EventContext:
         is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
         held_first = self.action.declares_error or not (is_loss or self.action.despite_hold)
         held_first = held_first and not is_count(self.action)
-        self.moves.write(
-            self.request, self.journal, fields, held_too=self._moves_held, held_first=held_first
-        )
+        self.moves.write(self.request, fields, held_too=self._moves_held, held_first=held_first)
         self.moves = Moves()
 
     @property
@@ -448,7 +443,7 @@ class EventContext:
     def ships_held(self) -> bool:
         """True if the event may ship goods on quality hold, because they come from outside the
         consortium or are marked as returned or unsellable. They stay on hold after arrival."""
-        if self.action.readings and self.excursions:
+        if self.action.readings and self.excursion:
             return True  # A rejection would also discard the hold that these readings have placed.
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 

@@ -244,7 +244,7 @@ def place_excursion(context: EventContext, item: str, excursion: ExcursionEntry)
     known = EXCURSION.get(context.state, item)
     if known is None or known.disposal == "release":
         EXCURSION.put(context.state, item, entry=excursion)
-        context.excursions.append(item)
+        context.excursion = True
     place_hold(context.state, item, HELD_EXCURSION)
 
 

@@ -119,8 +119,6 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
         if lots and not any(each in lots for each in classes_in(context.state, item, found.entry)):
             continue
         context.touch_containers(found.containers)
-        for lot in classes_in(context.state, item, found.entry):
-            context.journal.watch(found.custodian, lot)
         if is_held:
             lift_hold(context.state, item, bit)
         else:

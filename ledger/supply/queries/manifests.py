@@ -53,21 +53,27 @@ class Load:
 
 
 class Manifest:
-    """Reads the contents of the shipment that event number `shipping` began."""
+    """Reads the goods of event number `shipping`, which is usually a shipping event."""
 
     def __init__(self, state: StateReader, action_at: ActionAt, shipping: int) -> None:
         self._state = decoded(state)
         self._action_at = action_at
         self._shipping = shipping
 
-    def loads(self) -> Iterator[Load]:
-        """Yields the top-level goods, and then each container's contents, outermost first."""
-        action = self._action(self.event(self._shipping))
+    def top(self) -> Load:
+        """Returns the goods that the event itself names."""
+        action = self.action(self.event(self._shipping))
         items = (action.parent,) if action.parent else tuple(names_in(action.items))
-        level = [Load("", items, () if action.parent else action.quantities, (self._shipping,))]
+        return Load("", items, () if action.parent else action.quantities, (self._shipping,))
+
+    def loads(self, top: Load | None = None) -> Iterator[Load]:
+        """Yields the top-level goods, or only those in `top`, and then each container's contents,
+        outermost first."""
+        level = [top or self.top()]
         for _ in range(NESTED_LEVELS_MAX + 1):
             yield from level
-            inside = (self._load(item) for each in level for item in each.items)
+            items = (item for each in level for item in each.items)
+            inside = (self._load(item) for item in items if CONTAINER.get(self._state, item))
             level = [each for each in inside if each.items or each.amounts]
 
     def event(self, number: int) -> EventEntry:
@@ -89,7 +95,7 @@ class Manifest:
                 break
             if event.parent == container and rule_of(event).effect == "pack":
                 events.append(number)
-                named = names_in(self._action(event).items)
+                named = names_in(self.action(event).items)
                 items |= dict.fromkeys(each for each in named if self._is_in(each, container))
         amounts = tuple(self._amounts(container)) if events else ()
         return Load(container, tuple(sorted(items)), amounts, tuple(events))
@@ -137,7 +143,7 @@ class Manifest:
         assert entry is not None, "shipped goods are missing from the state"
         return entry.history
 
-    def _action(self, event: EventEntry) -> SupplyCapture:
+    def action(self, event: EventEntry) -> SupplyCapture:
         action = self._action_at(event.transaction, event.action_index)
         if action is None:
             raise BlockMissing

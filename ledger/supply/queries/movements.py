@@ -1,145 +1,176 @@
-"""Adds up the stock journal by day, for reports such as daily use.
+"""Derives what an accepted event did to a member's goods, from its transaction and the state.
 
-Days are UTC days of event time, and quantities are in millionths of a unit. *Use* is what a member
-dispensed or consumed and, for a supplier, what it shipped.
+No rule needs this, so the state does not store it. Quantities are in millionths of a unit.
 """
 
-from bisect import bisect_left
-from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Literal, NamedTuple
 
-from chain.types import DAY_MS
-from ledger.ids import TIME_BYTES
-from ledger.schema.goods import EVENT
-from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import MOVEMENT
-from ledger.state import StateReader, decoded
+from ledger.schema.goods import EXPORT, IMPLIED, ITEM, SHIPMENT, EventEntry
+from ledger.state import DecodedState
+from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
+from ledger.supply.events.commissioning import class_of
+from ledger.supply.events.steps import RETURNED, is_export, rule_of
 from ledger.supply.histories import next_event
+from ledger.supply.naming import names_in
+from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.queries.manifests import Manifest
+from ledger.supply.queries.trace import ActionAt, numbers_between
+from ledger.supply.usage import PIECE, by_unit
 
-USAGE_DAYS: Final = 28
-TAKEN_IN_DAYS: Final = 30
-_USED: Final = ("dispensed", "administered", "consumed")
-
-
-class Day(NamedTuple):
-    """One day's net `used` quantity of a lot, and the net change in its `usable` quantity."""
-
-    used: int = 0
-    usable: int = 0
-
-
-Days: TypeAlias = Mapping[int, Day]
-"""The days on which a lot moved, by their age. Today is 0."""
+Kind = Literal[
+    "expected", "arrived", "seen", "shipped", "consumed", "dispensed", "administered", "taken_in"
+]
+"""`seen` only says that the member had the lot. `taken_in` says that another member brought back
+goods that this member had exported."""
 
 
-class Recent(NamedTuple):
-    """A member's recent movements, as of a `day` and a number of `events`.
+class Movement(NamedTuple):
+    """What event `number` did to a lot. The `quantity` of a return is negative. `by_serial` is true
+    for packs that left the stock, or came back, under their serial numbers."""
 
-    `products` maps a GTIN, and then a (lot, unit), to its days. `taken_in` lists the journal keys
-    of the goods that the member had exported and another member brought back, and of those that
-    another member's late event took away.
-    """
-
-    day: int
-    events: int
-    products: Mapping[str, Mapping[tuple[str, str], Days]]
-    taken_in: tuple[bytes, ...]
-
-
-class Movements:
-    """Remembers each member's totals, so that a report reads only the journal's new entries.
-
-    Totals are replaced and never changed, so threads can share an instance.
-    """
-
-    def __init__(self) -> None:
-        self._members: dict[str, Recent] = {}
-
-    def recent(self, state: StateReader, member: str, now_ms: int) -> Recent:
-        """Returns a member's totals in `state`. The first call on each day reads 30 days of that
-        member's journal."""
-        events, day = next_event(decoded(state)) - 1, now_ms // DAY_MS
-        known = self._members.get(member)
-        if known is None or known.day != day or known.events > events:
-            start_ms = (day - TAKEN_IN_DAYS) * DAY_MS
-            older = bisect_left(
-                range(1, events + 1), start_ms, key=lambda it: recorded_ms(state, it)
-            )
-            known = Recent(day, older, {}, ())
-        if known.events < events:
-            known = _extended(known, state, member, events)
-        self._members[member] = known
-        return known
+    at_ms: int
+    number: int
+    kind: Kind
+    lot: str
+    unit: str = ""
+    by_serial: bool = False
+    quantity: int = 0
 
 
-def recorded_ms(state: StateReader, number: int) -> int:
-    """Returns the block time of the event with this `number`, which must exist."""
-    entry = EVENT.get(decoded(state), number)
-    assert entry is not None, "a numbered event is missing from the state"
-    return entry.recorded_ms
+class EventMovements:
+    """Reads the movements of the binding event `number`, which must not have been reversed."""
 
+    def __init__(
+        self, state: DecodedState, action_at: ActionAt, number: int, event: EventEntry
+    ) -> None:
+        self._state, self._number, self._event = state, number, event
+        self._manifest = Manifest(state, action_at, number)
+        self._rule = rule_of(event)
+        # An outside supplier's times say nothing about when the member had the goods.
+        is_suppliers = event.vouched and self._rule.effect != "receive"
+        self._at_ms = min(
+            event.recorded_ms if is_suppliers else event.event_time_ms, event.recorded_ms
+        )
 
-def is_late(state: StateReader, number: int) -> bool:
-    """Returns True if event `number` was put before events that had arrived first."""
-    entry = EVENT.get(decoded(state), number)
-    return entry is not None and entry.late
+    def of(self, member: str) -> Iterator[Movement]:
+        """Yields the movements of a member's goods."""
+        event, effect = self._event, self._rule.effect
+        if effect == "void":
+            yield from self._voided(member)
+        elif effect == "ship" and event.receiver == member:
+            is_own = event.organization == member and not event.vouched
+            yield from self._shipment("seen" if is_own else "expected", self._number)
+        elif event.organization != member:
+            if event.before == "exported" and effect in {"commission", "pack"}:
+                yield from self._taken_in(member)
+        elif is_export(event):
+            yield from self._goods("shipped")
+        elif effect == "ship":
+            yield from self._shipment("shipped", self._number)
+        elif effect in {"receive", "accept"}:
+            yield from self._received()
+        elif effect in {"commission", "transform"}:
+            yield from self._made()
+        elif effect == "finish" or event.step == "stock_taking" or verdict_of(event) == "hold":
+            yield from self._ended()
 
+    def _ended(self) -> Iterator[Movement]:
+        event, status = self._event, self._rule.status
+        if status == "dispensed":
+            for each in self._goods("dispensed"):
+                is_gone = event.step == "retail_selling" and not each.by_serial
+                yield each._replace(kind="consumed") if is_gone else each
+        elif status == "administered":
+            for each in self._goods("administered"):
+                yield each if event.before == "active" else each._replace(by_serial=False)
+        else:
+            yield from self._goods("seen")
 
-def event_and_lot(key: bytes) -> tuple[int, str]:
-    """Returns the event number and the lot in a key of the journal."""
-    rest = key.partition(b"\0")[2]
-    return int.from_bytes(rest[:TIME_BYTES]), rest[TIME_BYTES:].decode()
+    def _made(self) -> Iterator[Movement]:
+        action = self._manifest.action(self._event)
+        items, amounts = action.items, action.quantities
+        if self._rule.effect == "transform":
+            yield from self._goods("consumed")
+            items, amounts = action.outputs, action.output_quantities
+        lots = [
+            class_of(it, action.lot) for it in dict.fromkeys(map(gtin_of, names_in(items))) if it
+        ]
+        for lot in lots + [each.item_class for each in amounts]:
+            yield Movement(self._at_ms, self._number, "arrived", lot)
 
+    def _received(self) -> Iterator[Movement]:
+        event = self._event
+        if event.shipment is not None:
+            yield from self._shipment("arrived", event.shipment)
+            return
+        for each in self._goods("seen" if event.disposition == RETURNED else "arrived"):
+            is_by_lot = event.disposition == RETURNED and self._is_skipped(each.lot)
+            if event.before == "dispensed" or is_by_lot:
+                yield each._replace(kind="dispensed", quantity=-each.quantity)
+            elif event.before == "exported":
+                yield each._replace(kind="shipped", quantity=-each.quantity)
+            else:
+                yield each
 
-def _extended(known: Recent, state: StateReader, member: str, events: int) -> Recent:
-    organization = ORGANIZATION.get(decoded(state), member)
-    supplies = organization is not None and organization.role in {"manufacturer", "wholesaler"}
-    uses = (*_USED, "shipped", "exported") if supplies else _USED
-    changed: dict[str, dict[tuple[str, str], dict[int, Day]]] = {}
-    taken_in: dict[bytes, None] = {}
-    start = MOVEMENT.prefix_for(member, known.events + 1)
-    for key, raw in state.scan(MOVEMENT.prefix_for(member), start):
-        entry, (number, lot) = MOVEMENT.decode(raw), event_and_lot(key)
-        gtin, age = gtin_of(lot), max(known.day - entry.event_time_ms // DAY_MS, 0)
-        if gtin not in changed:
-            changed[gtin] = {at: dict(days) for at, days in known.products.get(gtin, {}).items()}
-        is_loss = any(each.count < 0 and each.account != "shipped" for each in entry.changes)
-        if is_loss and entry.organization != member and is_late(state, number):
-            taken_in[key] = None
-        for each in entry.changes:
-            is_use = each.account in uses
-            if each.account == "exported" and entry.organization != member:
-                taken_in[key] = None
-            elif age < USAGE_DAYS and (is_use or each.account == "usable"):
-                days = changed[gtin].setdefault((lot, each.unit), {})
-                used, usable = days.get(age, (0, 0))
-                days[age] = (
-                    Day(used + each.count, usable) if is_use else Day(used, usable + each.count)
+    def _voided(self, member: str) -> Iterator[Movement]:
+        event = self._event
+        sender, receiver = event.organization, event.receiver
+        if shipment := SHIPMENT.get(self._state, event.shipment or 0):
+            sender, receiver = shipment.sender, shipment.receiver
+        elif sender == receiver:
+            sender = self._manifest.action(event).shipper or sender
+        if sender == member:
+            for each in self._goods("seen" if receiver == member else "shipped"):
+                yield each._replace(quantity=-each.quantity)
+
+    def _taken_in(self, member: str) -> Iterator[Movement]:
+        """Goods without serial numbers cannot be told apart, so they concern all of the lot's
+        exporters. So does a pack whose exporter a later intake has overwritten."""
+        state, action = self._state, self._manifest.action(self._event)
+        lots = [] if action.parent else [each.item_class for each in action.quantities]
+        for item in [action.parent] if action.parent else names_in(action.items):
+            if (entry := ITEM.get(state, item)) and entry.lot and entry.vouch:
+                later = numbers_between(
+                    state, item, entry.history, self._number + 1, next_event(state)
                 )
-    return Recent(known.day, events, {**known.products, **changed}, (*known.taken_in, *taken_in))
+                if entry.vouch.exporter == member or any(
+                    self._manifest.event(it).before == "exported" for it in later
+                ):
+                    lots.append(entry.lot)
+        for lot in dict.fromkeys(lots):
+            first = next(iter(state.scan(EXPORT.prefix_for(lot, member))), None)
+            if first and first[0] < EXPORT.key(lot, member, self._number):
+                yield Movement(self._at_ms, self._number, "taken_in", lot)
 
+    def _shipment(self, kind: Kind, number: int) -> Iterator[Movement]:
+        shipment = SHIPMENT.get(self._state, number)  # A repeated shipping event has none.
+        for each in shipment.shipped if shipment else ():
+            amount = (millionths(each.amount), each.amount.unit) if each.amount else (0, "")
+            for unit, count in by_unit(each.pieces, *amount).items():
+                yield Movement(
+                    self._at_ms, self._number, kind, each.item_class, unit, quantity=count
+                )
 
-def use_of(lots: Iterable[Days]) -> tuple[int, set[int]]:
-    """Returns the total use of some lots, and the ages of the days that had any."""
-    daily = [0] * USAGE_DAYS
-    for days in lots:
-        for age, day in days.items():
-            daily[age] += day.used
-    total = 0
-    for used in reversed(daily):
-        # A return must not cancel use that is too old to be counted.
-        total = max(total + used, 0)
-    return total, {age for age, used in enumerate(daily) if used > 0}
+    def _goods(self, kind: Kind) -> Iterator[Movement]:
+        """Yields the goods that the event names, and what its containers held at the time."""
+        counts: Counter[tuple[str, str, bool]] = Counter()
+        top = self._manifest.top()
+        items = [it for it in top.items if ITEM.get(self._state, it) and not self._is_skipped(it)]
+        for load in self._manifest.loads(replace(top, items=tuple(items))):
+            for item in load.items:
+                if (entry := ITEM.get(self._state, item)) and entry.lot:
+                    counts[entry.lot, "", True] += PIECE
+            for each in load.amounts:
+                # A dose from a serialized pack is not use, because the pack counts when it ends.
+                if not (each.amount.unit and self._is_skipped(each.item_class)):
+                    counts[each.item_class, each.amount.unit, False] += millionths(each.amount)
+        for key, count in counts.items():
+            yield Movement(self._at_ms, self._number, kind, *key, count)
 
-
-def days_in_stock(days: Days, usable: int) -> set[int]:
-    """Returns the ages of the days that began or ended with usable goods of a lot. It works
-    backward from the quantity that is `usable` now."""
-    found = set()
-    for age in range(USAGE_DAYS):
-        before = usable - days[age].usable if age in days else usable
-        if usable > 0 or before > 0:
-            found.add(age)
-        usable = before
-    return found
+    def _is_skipped(self, name: str) -> bool:
+        entry = IMPLIED.get(self._state, self._number, name)
+        return entry is not None and entry.packed is None

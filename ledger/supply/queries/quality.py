@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.queries import organizations
-from ledger.schema.goods import EVENT
+from ledger.schema.goods import EVENT, SupplyCapture
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     EXCURSION,
@@ -25,7 +25,8 @@ from ledger.schema.quality import (
     VerificationEntry,
 )
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import container_of, item_of, product_of
+from ledger.supply.custody import container_of, custody_of, item_of, product_of
+from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import limits_of
 from ledger.supply.queries.items import event_number
 
@@ -112,12 +113,19 @@ def excursions(
     return tuple((item.decode("ascii"), entry) for item, entry in found)
 
 
-def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """Returns the first 256 items for which an organization's event, given by the hash of its
-    eventID (`event`), revealed a temperature excursion."""
-    number = event_number(state, event, organization, binding=True)
-    entry = None if number is None else EVENT.get(decoded(state), number)
-    return () if entry is None else entry.excursions
+def excursions_of_event(
+    state: StateReader, action: SupplyCapture, organization: str
+) -> tuple[str, ...]:
+    """If an organization's event revealed a temperature excursion, returns those of its items and
+    their containers that have one. If they have been repacked since, returns all of its goods."""
+    view, number = decoded(state), event_number(state, action.event, organization, binding=True)
+    entry = None if number is None else EVENT.get(view, number)
+    if entry is None or not entry.excursion:
+        return ()
+    named = [*filter(None, [action.parent]), *names_in(action.items)]
+    around = [it for item in named if (found := custody_of(view, item)) for it in found.containers]
+    held = [it for it in dict.fromkeys(named + around) if EXCURSION.get(view, it)]
+    return tuple(held or named + [each.item_class for each in action.quantities])
 
 
 def suspect(state: StateReader, report: bytes) -> Suspect | None:

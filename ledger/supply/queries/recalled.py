@@ -308,9 +308,9 @@ def _place_of(
     return "unanswered" if answers.get(goods.member) is None else "held"
 
 
-def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
+def quantity_of(state: StateReader, lots: Iterable[str]) -> tuple[Amount, ...]:
     """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
-    packaging, and ignores units beyond `UNITS_MAX`."""
+    packaging."""
     sums: dict[str, int] = {}
     for name in lots:
         if is_pack(name) and _lot_of_pack(state, name):
@@ -318,7 +318,7 @@ def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
         lot = LOT.get(decoded(state), name)
         if lot is not None and not lot.is_packaging:
             _add(sums, lot.pieces, lot.amount)
-    return totals_of(sums)[:UNITS_MAX]
+    return totals_of(sums)
 
 
 class _Figures:

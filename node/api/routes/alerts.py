@@ -269,7 +269,7 @@ def _effects_of(
             yield _Details(str(action.__struct_config__.tag), *details)
         elif isinstance(action, SupplyCapture) and action.binding and not action.declares_error:
             # A recording or an error declaration can have the same key as a binding event.
-            things = excursions_of_event(state, action.event, organization)
+            things = excursions_of_event(state, action, organization)
             if things:
                 yield _Details("excursion", None, things)
 

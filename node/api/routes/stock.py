@@ -11,7 +11,7 @@ from ledger import queries
 from ledger.state import decoded
 from node.api.auth.access import COMMON_DATA
 from node.api.routes.stock_list import expiring, group_of, notices, stock_list
-from node.api.routes.supply import ORGANIZATION, requested_organization
+from node.api.routes.supply import ORGANIZATION, recent_use, requested_organization
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_state, to_page
 from node.api.server.parameters import LIMIT, NEXT, matching, named, number
@@ -35,7 +35,7 @@ async def list_stock(call: Call) -> StockList:
     def read(state: StateSnapshot) -> StockList:
         now_ms = call.next_block_ms(state)
         rows = stock_list(
-            state, member, now_ms, movements=call.api.movements, details=days is not None
+            state, member, now_ms, recent_use(call, state, member, now_ms), details=days is not None
         )
         found = rows if days is None else expiring(rows, now_ms + days * DAY_MS)
         return StockList(member, tuple(found), now_ms, state.header.height)
@@ -64,7 +64,12 @@ async def get_group_stock(call: Call) -> GroupStock:
             row
             for member in queries.organizations(view)
             for row in stock_list(
-                view, member.id, now_ms, gtins, movements=call.api.movements, details=True
+                view,
+                member.id,
+                now_ms,
+                recent_use(call, view, member.id, now_ms),
+                gtins,
+                details=True,
             )
         ]
         posted = [each for gtin in gtins for _, each in notices(view, now_ms, gtin) if each]

@@ -5,7 +5,8 @@ from functools import cache
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockRow
-from ledger.schema.stock import MOVEMENT, NOTICE
+from ledger.schema.goods import EVENT
+from ledger.schema.stock import NOTICE
 from ledger.state import decoded
 from ledger.supply.custody import gtin_of
 from ledger.supply.naming import product_name
@@ -16,42 +17,42 @@ from ledger.supply.queries.alerts import (
     SupplyAlertKind,
     View,
 )
-from ledger.supply.queries.movements import Movements, event_and_lot, is_late, recorded_ms
+from ledger.supply.queries.daily_use import UNUSED, Recent
 from node.api.routes.stock_list import notice_of, notices, stock_list
 
 
-def stock_alerts(movements: Movements) -> tuple[Source, ...]:
+def stock_alerts(recent: Recent) -> tuple[Source, ...]:
     """Returns the functions that add these alerts to one request's supply chain alerts."""
 
     @cache
     def rows(view: View) -> list[StockRow]:
-        return stock_list(view.state, view.member, view.at_ms, movements=movements)
+        return stock_list(view.state, view.member, view.at_ms, recent)
 
     return (
-        lambda view, after: _taken_in(view, after, movements),
-        lambda view, after: _low_stock(view, after, movements, rows(view)),
+        lambda view, after: _taken_in(view, after, recent),
+        lambda view, after: _low_stock(after, recent, rows(view)),
         lambda view, after: _notices(view, after, rows(view)),
     )
 
 
-def _taken_in(view: View, after: bytes, movements: Movements) -> Found:
-    for key in movements.recent(view.state, view.member, view.at_ms).taken_in:
-        if key > after and (entry := decoded(view.state).read(key, MOVEMENT)):
-            number, lot = event_and_lot(key)
-            since_ms = recorded_ms(view.state, number)
-            kind: SupplyAlertKind = (
-                "shipment.corrected" if is_late(view.state, number) else "export.taken_in"
+def _taken_in(view: View, after: bytes, recent: Recent) -> Found:
+    found = (it for use in recent.products.values() for it in use.movements)
+    for each in sorted(it for it in found if it.kind == "taken_in"):
+        key = EVENT.key(each.number) + each.lot.encode()
+        if key > after and (event := EVENT.get(decoded(view.state), each.number)):
+            yield (
+                key,
+                (SupplyAlert("export.taken_in", each.lot, each.at_ms, (event.organization,)),),
             )
-            yield key, (SupplyAlert(kind, lot, since_ms, (entry.organization,)),)
 
 
-def _low_stock(view: View, after: bytes, movements: Movements, rows: list[StockRow]) -> Found:
-    recent = movements.recent(view.state, view.member, view.at_ms)
+def _low_stock(after: bytes, recent: Recent, rows: list[StockRow]) -> Found:
     low = {row.id for row in rows if row.is_total and row.is_low}
     for product, medicine in sorted((it.id, it.group or it.id) for it in rows if it.id != it.group):
         if medicine in low and product.encode() > after:
             # When the stock became low is not stored, so give the day of its last movement.
-            age = min(map(min, recent.products.get(gtin_of(product), {}).values()), default=0)
+            spans = recent.products.get(gtin_of(product), UNUSED).spans
+            age = min((last for _, last in spans.values()), default=0)
             alert = SupplyAlert("stock.low", product, (recent.day - age) * DAY_MS, ())
             yield product.encode(), (alert,)
         low.discard(medicine)  # Only the first of a group's products raises the alert.

@@ -21,7 +21,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
 from ledger.supply.naming import is_product, product_name
-from ledger.supply.queries.movements import USAGE_DAYS, Days, Movements, days_in_stock, use_of
+from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
 from ledger.supply.usage import PIECE, measures, usable_until
 
 _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKind)}
@@ -47,20 +47,20 @@ def stock_list(
     state: StateReader,
     member: str,
     now_ms: int,
+    recent: Recent,
     gtins: Sequence[str] = (),
     *,
-    movements: Movements | None = None,
     details: bool = False,
 ) -> list[StockRow]:
     """Returns a row for each product that `member` has, uses or expects, and for each group of
     interchangeable products among them. The rows with the fewest days of supply come first.
 
     `gtins` limits the list to those products. With `details`, each row also has its lots and a
-    forecast of its stock. Pass the same `movements` each time, to avoid reading the journal again.
+    forecast of its stock. `recent` is the member's recent use.
     """
     rows: list[StockRow] = []
     groups: dict[tuple[str, str], list[_Product]] = {}
-    for unit, product in _products(decoded(state), member, gtins, now_ms, movements or Movements()):
+    for unit, product in _products(decoded(state), member, gtins, now_ms, recent):
         rows.append(_row(member, unit, [product], now_ms, details=details, is_group=False))
         if product.entry.group:
             groups.setdefault((product.entry.group, unit), []).append(product)
@@ -70,43 +70,30 @@ def stock_list(
 
 
 def _products(
-    state: StateReader, member: str, gtins: Sequence[str], now_ms: int, movements: Movements
+    state: StateReader, member: str, gtins: Sequence[str], now_ms: int, recent: Recent
 ) -> Iterator[tuple[str, _Product]]:
     """Yields (unit of measure, product) for the member's products among `gtins`, or for all of
     them if `gtins` is empty."""
     lots: defaultdict[tuple[str, str], list[_Lot]] = defaultdict(list)
     for gtin in gtins or ("",):
         lots.update(_lots(state, member, gtin, now_ms))
-    moved: defaultdict[tuple[str, str], dict[str, Days]] = defaultdict(dict)
-    recent = movements.recent(state, member, now_ms).products
-    for gtin in gtins or recent:
-        for (name, unit), days in recent.get(gtin, {}).items():
-            if not _is_packaging(state, name):
-                moved[gtin, unit][name] = days
     incoming = _incoming(state, member)
-    for at in sorted({*lots, *moved, *(it for it in incoming if not gtins or it[0] in gtins)}):
-        entry, (used, stocked) = PRODUCT.get(decoded(state), at[0]), use_of(moved[at].values())
+    in_use = [(gtin, unit) for gtin, use in recent.products.items() for unit in use.used]
+    for at in sorted({*lots, *(it for it in (*incoming, *in_use) if not gtins or it[0] in gtins)}):
+        entry, use = PRODUCT.get(decoded(state), at[0]), recent.products.get(at[0], UNUSED)
+        used, stocked = use.used.get(at[1], 0), set(use.days)
         if entry is None or not (lots[at] or incoming[at] or used):
             continue
-        for name, usable in (
-            dict.fromkeys(moved[at], 0) | {it[1]: it[5] for it in lots[at]}
-        ).items():
+        left = {it[1] for it in lots[at] if it[5]}
+        for name in left.union(use.spans):
             if len(stocked) == USAGE_DAYS:
                 break
-            days = moved[at].get(name, {})
-            if more := days_in_stock(days, usable) - stocked:
-                youngest = _last_usable_day(state, member, name, days, now_ms)
-                stocked.update(age for age in more if age >= youngest)
+            first, last = use.spans.get(name, (USAGE_DAYS, USAGE_DAYS))
+            # A hold without a date is taken to have begun with the lot's last movement.
+            if until_ms := usable_until(decoded(state), member, name):
+                last = max(0 if name in left else last, now_ms // DAY_MS - (until_ms - 1) // DAY_MS)
+            stocked.update(range(last, min(first + 1, USAGE_DAYS)))
         yield at[1], _Product(at[0], entry, lots[at], incoming[at], used, stocked)
-
-
-def _last_usable_day(state: StateReader, member: str, lot: str, days: Days, now_ms: int) -> int:
-    """Returns the age of the day on which a lot expired or was recalled, which is negative if it is
-    still to come. Any other hold is taken to have begun with the lot's last movement."""
-    until_ms = usable_until(decoded(state), member, lot)
-    return (
-        now_ms // DAY_MS - (until_ms - 1) // DAY_MS if until_ms else min(days, default=USAGE_DAYS)
-    )
 
 
 def _is_packaging(state: StateReader, name: str) -> bool:

@@ -50,6 +50,7 @@ from ledger.supply.outcomes import all_outcomes
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
+from ledger.supply.queries.daily_use import Recent
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, evidence_in
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, stocks
@@ -481,7 +482,7 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
 
     def read(state: StateSnapshot) -> SupplyAlerts:
         after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
-        of_stock = stock_alerts(call.api.movements)
+        of_stock = stock_alerts(recent_use(call, state, member, now_ms))
         page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock)
         alerts = tuple(SupplyAlert(*each) for each in page.alerts)
         attempts: list[RejectedAttempt] = []
@@ -553,6 +554,11 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
         for it in evidence_in(captures, result):
             rejection = (it.kind, result.code, result.field, it.subjects)
             yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
+
+
+def recent_use(call: Call, state: StateReader, member: str, now_ms: int) -> Recent:
+    """Returns a member's recent use, after reading the events that are new. This call blocks."""
+    return call.api.daily_use.recent(state, actions_of(call.backend.store), member, now_ms)
 
 
 def actions_of(store: Store) -> ActionAt:

@@ -17,7 +17,7 @@ from chain.codec import Record
 from chain.document import to_document
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
-from ledger.supply.queries.movements import Movements
+from ledger.supply.queries.daily_use import DailyUse
 from limits.budget import FairBudget
 from limits.table import FairTable
 from limits.usage import Producer, Usage
@@ -125,7 +125,7 @@ class ApiState:
     metrics: ApiMetrics
     tokens: Tokens = field(default_factory=Tokens)
     assertions: ReplayGuard = field(default_factory=ReplayGuard)
-    movements: Movements = field(default_factory=Movements)
+    daily_use: DailyUse = field(default_factory=DailyUse)
     cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))

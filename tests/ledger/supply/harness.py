@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from chain.block import Result
 from chain.genesis import Genesis, Member, Parameters
 from chain.types import Role
+from ledger.execute import Execution
 from ledger.genesis import genesis_writes
 from ledger.ids import organization_owner
+from ledger.prepare import Prepared
 from ledger.schema.goods import (
     HELD_QUARANTINED,
     EventContent,
@@ -30,6 +32,7 @@ from ledger.schema.supply_fields import (
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import Custody, custody_of
 from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.queries.daily_use import DailyUse, Recent
 from tests.ledger.harness import (
     GENERAL,
     START_MS,
@@ -110,6 +113,8 @@ class SupplyHarness(Harness):
         genesis = Genesis("net", START_MS, self.parameters, members(), "manufacturer")
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
+        self.captures: dict[tuple[bytes, int], SupplyCapture] = {}
+        self._daily_use = DailyUse()
         for name in ROLES:
             assert self.submit(f"{name}-service", opening(organization_owner(name))).ok
         for manufacturer, gtin, range_mc in (
@@ -121,6 +126,23 @@ class SupplyHarness(Harness):
                 gtin, range_mc, 3_600_000, 1_800_000, False, 1_000_000_000, digest("seals")
             )
             assert self.submit(f"{manufacturer}-service", registered).ok
+
+    def commit(self, *transactions: Prepared) -> Execution:
+        for each in transactions:
+            for index, action in enumerate(each.actions):
+                if isinstance(action, SupplyCapture):
+                    self.captures[each.id, index] = action
+        return super().commit(*transactions)
+
+    def recent(self, who: str) -> Recent:
+        """Returns a member's recent use, and checks that a restart would not change it."""
+        running, restarted = (
+            each.recent(self.state, lambda *at: self.captures[at], who, self.timestamp_ms)
+            for each in (self._daily_use, DailyUse())
+        )
+        for gtin in {*running.products, *restarted.products}:
+            assert running.products[gtin][1:] == restarted.products[gtin][1:]
+        return running
 
     def capture(self, who: str, event: SupplyCapture) -> Result:
         """Captures an event as the service of `who` and returns the result."""

@@ -34,7 +34,7 @@ def deliver(
 
 
 def row_of(chain: SupplyHarness, who: str, name: str = f"01/{SMALL}", unit: str = "") -> StockRow:
-    rows = stock_list(chain.state, who, chain.timestamp_ms, details=True)
+    rows = stock_list(chain.state, who, chain.timestamp_ms, chain.recent(who), details=True)
     (row,) = (each for each in rows if (each.id, each.unit) == (name, unit))
     return row
 

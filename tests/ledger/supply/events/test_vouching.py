@@ -23,7 +23,6 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import EVIDENCE
 from ledger.supply.queries.inventory import inventory_of
-from ledger.supply.queries.movements import Movements
 from ledger.supply.queries.recalled import progress_of
 from ledger.supply.queries.stocks import stocks
 from node.api.routes.stock_alerts import stock_alerts
@@ -76,7 +75,9 @@ def places(chain: SupplyHarness, name: str) -> dict[str, int]:
 
 
 def alerted(chain: SupplyHarness, member: str) -> list[str]:
-    page = alerts(chain.state, member, chain.timestamp_ms, 99, more=stock_alerts(Movements())[:1])
+    page = alerts(
+        chain.state, member, chain.timestamp_ms, 99, more=stock_alerts(chain.recent(member))[:1]
+    )
     return [each.kind for each in page.alerts]
 
 

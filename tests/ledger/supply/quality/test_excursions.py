@@ -39,9 +39,10 @@ def test_only_the_manufacturers_quality_unit_decides(chain: SupplyHarness, sende
 
 
 def test_lists_the_excursions_an_event_revealed(chain: SupplyHarness) -> None:
-    event = held_case(chain)
-    assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "wholesaler") == (CASE,)
-    assert queries.excursions_of_event(chain.state, bytes.fromhex(event), "manufacturer") == ()
+    key = held_case(chain)
+    (event,) = (each for each in chain.captures.values() if each.event.hex() == key)
+    assert queries.excursions_of_event(chain.state, event, "wholesaler") == (CASE,)
+    assert queries.excursions_of_event(chain.state, event, "manufacturer") == ()
     ((item, found),) = queries.excursions(chain.state, 10)
     assert (item, found.custodian, found.disposal) == (CASE, "wholesaler", None)
 

@@ -100,7 +100,7 @@ def test_recall_of_a_suppliers_cases_reaches_their_packs(
 
 
 def usable(chain: SupplyHarness, who: str) -> dict[str, tuple[float, float]]:
-    rows = stock_list(chain.state, who, chain.timestamp_ms)
+    rows = stock_list(chain.state, who, chain.timestamp_ms, chain.recent(who))
     return {row.id[3:]: (row.usable + row.on_the_way, row.use_per_day) for row in rows}
 
 

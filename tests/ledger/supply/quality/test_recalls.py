@@ -5,11 +5,12 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from chain.errors import InvalidMessage
-from ledger.schema.supply_fields import Amount, Totals
+from ledger.schema.supply_fields import UNITS_MAX, Amount, Totals
 from ledger.supply.quality.classes import RECALLS_PER_MEMBER_MAX
 from ledger.supply.queries import quality as queries
+from ledger.supply.queries.recalled import quantity_of
 from tests.ledger.harness import digest
-from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
@@ -215,3 +216,11 @@ def test_rejects_more_notified_than_identified_patients(chain: SupplyHarness) ->
         chain.submit("pharmacy-nurse", acknowledgment(5, 5, 1, 2))
     assert caught.value.code == "recall.unclear_counts"
     assert caught.value.field == "actions[0].notified"
+
+
+def test_a_products_total_has_every_unit(chain: SupplyHarness) -> None:
+    units = [f"U{number:02}" for number in range(UNITS_MAX + 1)]
+    for unit in units:
+        made = quantities((lot(unit), 1, 0, unit))
+        assert chain.commission("manufacturer", lot=unit, quantities=made).ok
+    assert [each.unit for each in quantity_of(chain.state, map(lot, units))] == units

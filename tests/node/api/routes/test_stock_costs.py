@@ -6,7 +6,6 @@ import pytest
 
 from chain.types import DAY_MS
 from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.movements import Movements
 from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import stock_list
 from tests.ledger.harness import DictState
@@ -46,14 +45,13 @@ def chain() -> SupplyHarness:
 
 def reads(chain: SupplyHarness) -> tuple[int, int]:
     """Returns the reads for the stock list and for all alerts, on a node that is already warm."""
-    now_ms, movements = chain.timestamp_ms + 2 * DAY_MS, Movements()
-    movements.recent(chain.state, MEMBER, now_ms)
+    now_ms, recent = chain.timestamp_ms + 2 * DAY_MS, chain.recent(MEMBER)
     for_stock, for_alerts = CountingState(chain.state.entries), CountingState(chain.state.entries)
-    assert stock_list(for_stock, MEMBER, now_ms, movements=movements)
+    assert stock_list(for_stock, MEMBER, now_ms, recent)
     kinds: list[str] = []
     after: bytes | None = b""
     while after is not None:
-        found, after = alerts(for_alerts, MEMBER, now_ms, 99, after, stock_alerts(movements))
+        found, after = alerts(for_alerts, MEMBER, now_ms, 99, after, stock_alerts(recent))
         kinds += [each.kind for each in found]
     assert kinds == OWN_ALERTS
     return for_stock.reads, for_alerts.reads

@@ -8,7 +8,6 @@ import pytest
 from chain.types import DAY_MS
 from ledger.schema.goods import HELD_EXCURSION, SupplyCapture
 from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.movements import Movements
 from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import group_of, stock_list
 from tests.ledger.harness import DictState
@@ -52,7 +51,7 @@ def test_use_is_averaged_over_the_days_with_stock(chain: SupplyHarness) -> None:
     chain.pass_time(13 * DAY_MS)
     assert row_of(chain, "hospital").use_per_day == 20
     chain.pass_time(DAY_MS)
-    assert stock_list(chain.state, "hospital", chain.timestamp_ms) == []
+    assert stock_list(chain.state, "hospital", chain.timestamp_ms, chain.recent("hospital")) == []
 
 
 @pytest.mark.parametrize("cause", ["recall", "expiry", "damaged amount", "damaged pack"])
@@ -97,13 +96,12 @@ def test_packs_that_are_dispensed_by_lot_are_use_once(chain: SupplyHarness) -> N
     assert chain.observe("hospital", "decommissioning", packs[1]).ok
     assert row_of(chain, "hospital").use_per_day == 4
     assert chain.declare("hospital", by_lot).ok
-    rows = stock_list(chain.state, "hospital", chain.timestamp_ms)
+    rows = stock_list(chain.state, "hospital", chain.timestamp_ms, chain.recent("hospital"))
     assert {each.id: each.use_per_day for each in rows} == {f"01/{SMALL}": 2, GROUP: 20}
     assert chain.observe("hospital", "administering", quantities=bulk(2), tag=TAG).ok
     assert row_of(chain, "hospital").use_per_day == 2, "both packs were dispensed before"
-    given(quantities=bulk(99))
     given(*packs[2:])
-    assert row_of(chain, "hospital").use_per_day == 5, "there were only five packs"
+    assert row_of(chain, "hospital").use_per_day == 5
 
 
 def test_what_expires_before_it_is_used_does_not_count(chain: SupplyHarness) -> None:
@@ -112,7 +110,9 @@ def test_what_expires_before_it_is_used_does_not_count(chain: SupplyHarness) -> 
     unused = row_of(chain, "hospital")
     assert (unused.days_of_supply, unused.will_expire) == (None, 110)
     assert chain.dispense("hospital", quantities=bulk(10)).ok
-    (_, row) = stock_list(chain.state, "hospital", expires_ms - 3 * DAY_MS, details=True)[::-1]
+    (_, row) = stock_list(
+        chain.state, "hospital", expires_ms - 3 * DAY_MS, chain.recent("hospital"), details=True
+    )[::-1]
     assert (row.id, row.usable, row.use_per_day) == (f"01/{SMALL}", 100, 10)
     assert (row.days_of_supply, row.will_expire) == (3, 70)
     assert row.projection == ((0, 100), (3, 70), (3, 0))
@@ -210,12 +210,10 @@ class Counted(DictState):
 def test_the_list_reads_at_most_four_entries_for_each_own_lot_and_product(
     chain: SupplyHarness,
 ) -> None:
-    movements = Movements()
-
     def reads() -> int:
-        movements.recent(chain.state, "hospital", chain.timestamp_ms)
+        recent = chain.recent("hospital")
         state = Counted(chain.state.entries)
-        assert len(stock_list(state, "hospital", chain.timestamp_ms, movements=movements)) == 2
+        assert len(stock_list(state, "hospital", chain.timestamp_ms, recent)) == 2
         return state.reads
 
     for name in "ABC":
@@ -232,7 +230,7 @@ def test_the_list_reads_at_most_four_entries_for_each_own_lot_and_product(
 def test_alerts_reach_only_the_members_that_can_act_on_them(chain: SupplyHarness) -> None:
     def raised(who: str) -> dict[str, tuple[str, ...]]:
         found = alerts(
-            chain.state, who, chain.timestamp_ms, 99, more=stock_alerts(Movements())
+            chain.state, who, chain.timestamp_ms, 99, more=stock_alerts(chain.recent(who))
         ).alerts
         ours = [each for each in found if each.kind.startswith(("stock.", "notice."))]
         assert len({each.kind for each in ours}) == len(ours)
@@ -275,6 +273,50 @@ def test_use_counts_on_the_day_of_the_event(chain: SupplyHarness, order: int) ->
 
     for days_ago in range(20)[::order]:
         give(10, days_ago)
-    give(300, 28)
     assert chain.declare("hospital", give(99, 25)).ok
     assert row_of(chain, "hospital").use_per_day == 10
+    give(300, 28)  # This is too old to count, but shows that there was stock on all days.
+    assert row_of(chain, "hospital").use_per_day == pytest.approx(200 / 28)
+
+
+@pytest.mark.parametrize(
+    ("steps", "used"),
+    [
+        ("dispensing 6, administering 4", 6),
+        ("dispensing 6, administering 9", 9),
+        ("retail_selling 6, administering 4", 10),
+        ("dispensing 6, returned 2", 4),
+        ("dispensing 6, returned 2, undo it", 6),
+        ("dispensing 6, decommissioning a, returned a", 6),
+        ("dispensing a, administering a", 1),
+        ("retail_selling a, administering a", 1),
+        ("dispensing a, administering b", 2),
+        ("dispensing a, administering ab", 2),
+        ("dispensing case, administering a", 6),
+        ("dispensing a, dispensing case, returned case", 1),
+        ("dispensing case, returned b", 5),
+        ("recorded a, dispensing a", 1),
+    ],
+)
+def test_each_unit_is_used_once(chain: SupplyHarness, steps: str, used: int) -> None:
+    packs = [pack(each, SMALL) for each in "ab"]
+    assert chain.commission("manufacturer", *packs, quantities=bulk(4)).ok
+    assert chain.pack("manufacturer", CASE, *packs, quantities=bulk(4)).ok
+    sold_to(chain, "hospital", CASE)
+    deliver(chain, "hospital", bulk(20))
+    special: dict[str, tuple[str, dict[str, Any]]] = {
+        "returned": ("receiving", {"disposition": "returned"}),
+        "recorded": ("dispensing", {"tag": TAG, "binding": False}),
+        "decommissioning": ("decommissioning", {}),
+    }
+    for name, goods in map(str.split, steps.split(", ")):
+        step, fields = special.get(name, (name, {"tag": TAG}))
+        if name == "undo":
+            assert chain.declare("hospital", [*chain.captures.values()][-1]).ok
+        elif goods.isdigit():
+            assert chain.observe("hospital", step, quantities=bulk(int(goods)), **fields).ok
+        else:
+            items = [CASE] if goods == "case" else [pack(each, SMALL) for each in goods]
+            assert chain.observe("hospital", step, *items, **fields).ok
+        chain.recent("hospital")
+    assert row_of(chain, "hospital").use_per_day == used
