@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, LOT
+from ledger.schema.goods import EVENT
 from ledger.schema.identity import ORGANIZATION
 from ledger.state import DecodedState, StateReader, decoded
 from ledger.supply.custody import gtin_of
@@ -24,11 +24,11 @@ _KEPT_DAYS: Final = 30
 
 
 class ProductUse(NamedTuple):
-    """A product's recent `movements` and their totals. `used` has millionths by unit, and `days`
+    """A product's `movements` and their totals. `used` has millionths by (lot, unit), and `days`
     the days with any use. `spans` has the first and last day on which the member had each lot."""
 
     movements: Sequence[Movement]
-    used: Mapping[str, int]
+    used: Mapping[tuple[str, str], int]
     days: set[int]
     spans: Mapping[str, tuple[int, int]]
 
@@ -95,16 +95,14 @@ def _read(
             reversed_events.add(event.error)
         elif is_effective(event):
             for each in EventMovements(state, action_at, number, event).of(member):
-                lot = LOT.get(state, each.lot)
-                if lot and (each.kind == "taken_in" or not lot.is_packaging):
-                    found[gtin_of(each.lot)].append(each)
+                found[gtin_of(each.lot)].append(each)
     return found, reversed_events
 
 
 def totals(movements: Sequence[Movement], day: int, *, is_supplier: bool) -> ProductUse:
     """Adds up one product's `movements`, which are in chain order, as of `day`."""
     uses = ("dispensed", "administered", "consumed", *(("shipped",) if is_supplier else ()))
-    used, days, spans = Counter[str](), set[int](), dict[str, tuple[int, int]]()
+    used, days, spans = Counter[tuple[str, str]](), set[int](), dict[str, tuple[int, int]]()
     wards: Counter[tuple[str, str, bool]] = Counter()
     began = {each.lot: each.kind for each in reversed(movements) if each.kind != "taken_in"}
     for each in sorted(movements):
@@ -124,7 +122,7 @@ def totals(movements: Sequence[Movement], day: int, *, is_supplier: bool) -> Pro
                 count -= drawn
         if each.kind in uses and age < USAGE_DAYS:
             # A return must not cancel use that is too old to be counted.
-            used[each.unit] = max(used[each.unit] + count, 0)
+            used[each.lot, each.unit] = max(used[each.lot, each.unit] + count, 0)
             if count > 0:
                 days.add(age)
     return ProductUse(movements, used, days, spans)

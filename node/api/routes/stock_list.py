@@ -78,10 +78,14 @@ def _products(
     for gtin in gtins or ("",):
         lots.update(_lots(state, member, gtin, now_ms))
     incoming = _incoming(state, member)
-    in_use = [(gtin, unit) for gtin, use in recent.products.items() for unit in use.used]
+    in_use: Counter[tuple[str, str]] = Counter()
+    for gtin in gtins or recent.products:
+        for (name, unit), count in recent.products.get(gtin, UNUSED).used.items():
+            if not _is_packaging(state, name):
+                in_use[gtin, unit] += count
     for at in sorted({*lots, *(it for it in (*incoming, *in_use) if not gtins or it[0] in gtins)}):
         entry, use = PRODUCT.get(decoded(state), at[0]), recent.products.get(at[0], UNUSED)
-        used, stocked = use.used.get(at[1], 0), set(use.days)
+        used, stocked = in_use[at], set(use.days)
         if entry is None or not (lots[at] or incoming[at] or used):
             continue
         left = {it[1] for it in lots[at] if it[5]}
