@@ -62,18 +62,30 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
 
 
 def with_receipt(card: CardEntry, at_ms: int, count: int) -> CardEntry:
-    """Returns `card` with up to `count` of the receipts that later events implied moved to `at_ms`,
+    """Returns `card` with up to `count` of the receipts that other events implied moved to `at_ms`,
     the time at which the goods really arrived."""
     lines, moved = [], 0
-    for line in card.lines:
-        part = min(line.implied, count - moved) if line.at_ms > at_ms else 0
+    # An earlier event may have drawn on this delivery because its own was still missing.
+    for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
+        part = min(line.implied, count - moved)
         lines.append(replace(line, change=line.change - part, implied=line.implied - part))
         moved += part
     return with_line(replace(card, lines=tuple(lines)), CardLine(at_ms, moved))
 
 
-def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry) -> None:
-    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance.
+def doubtful_loss(state: Overlay, member: str, lot: str, at_ms: int) -> int:
+    """Returns how much of what counts have written off an event at `at_ms` may still use. A count
+    can have missed goods only because they left in a case whose events are late."""
+    card = card_of(state, member, lot)
+    if not card.lost:
+        return 0
+    balance, (count, _) = balance_of(card.opening, card.lines), Moves().after(state, lot, member)
+    return card.lost if at_ms < (balance.counted_ms or 0) or count > balance.stock else 0
+
+
+def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, at_ms: int) -> None:
+    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. `at_ms`
+    is the time of the event.
 
     Raises `Rejected` if the member would pass on goods for which there is only its own count.
     """
@@ -85,7 +97,10 @@ def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry) -
     moves.shift(lot, drawn, unit, ended(member, "administered"), member)
 
     written_off, (count, loose) = ended(member, "decommissioned"), moves.after(state, lot, member)
-    if (gain := balance.stock - count) > 0:
+    gain = balance.stock - count
+    if loose < 0 and balance.stock >= 0 and (spare := doubtful_loss(state, member, lot, at_ms)):
+        gain = max(gain, min(-loose, spare))
+    if gain > 0:
         found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
         surplus = gain - found
     else:

@@ -35,7 +35,7 @@ from ledger.supply.custody import lot_for
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import product_name
 from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
-from ledger.supply.queries.trace import is_effective
+from ledger.supply.timeline import is_effective
 from node.backend import Busy
 
 _Attribute = Literal[

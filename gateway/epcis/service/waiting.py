@@ -100,6 +100,9 @@ class Batch:
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) for each in events) + _ITEM_BYTES * len(self.items)
         self.size = max(size, BATCH_BYTES_MIN)
+        if not self.given and all(step in _ARRIVALS for step, _ in self.steps.values()):
+            # Arrivals take no turn: on a round trip, an event can depend on a later one.
+            self.items = {}
         self.retries = 0
         self.not_before_s = 0.0
         self.seen: int | None = None
@@ -185,8 +188,6 @@ class WaitingEvents:
 
     def blocked_item(self, batch: Batch) -> str | None:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
-        if all(step in _ARRIVALS for step, _ in batch.steps.values()):
-            return None  # A late shipping or dispensing waits for the goods to come back.
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
                 # An event with the same time may be the awaited one, unless both give out the item.

@@ -395,7 +395,9 @@ class EventContext:
             self._line(self.action.event_time_ms, status, wanted, wanted), change=-wanted
         )
         card = cards.with_line(self.card(self.organization, lot), line)
-        return count - loose - cards.balance_of(card.opening, card.lines).stock
+        stock = cards.balance_of(card.opening, card.lines).stock
+        spare = cards.doubtful_loss(self.state, self.organization, lot, self.at_ms)
+        return 0 if stock >= 0 and spare and wanted <= loose + spare else count - loose - stock
 
     def _line(self, at_ms: int, status: Status, count: int, loose: int) -> CardLine:
         """Returns the stock card line for `count` more goods with `status`, `loose` unpacked."""
@@ -412,11 +414,11 @@ class EventContext:
         more from a location than it has. `at_ms` dates them, instead of the event's time."""
         for (lot, location), change in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
-            if receiver is None and (change[0] or self.rule.effect == "unpack"):
+            if receiver is None and (change[0] or self.rule.effect in PACKING):
                 line = self._line(at_ms or self.action.event_time_ms, status, *change)
                 self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
         for (member, lot), card in self.cards.items():
-            cards.post(self.state, self.moves, member, lot, card)
+            cards.post(self.state, self.moves, member, lot, card, self.at_ms)
         self.cards.clear()
         fields = {
             each.item_class: f"quantities[{index}].amount"

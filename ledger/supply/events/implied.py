@@ -20,6 +20,7 @@ from ledger.schema.goods import (
     IMPLIED,
     ITEM,
     REMARK,
+    SHIPMENT,
     ImpliedEntry,
     RemarkEntry,
 )
@@ -143,6 +144,7 @@ class _Steps:
     def __init__(self, context: EventContext) -> None:
         self._context = context
         self._effect = context.rule.effect
+        self._dated: dict[int, None] = {}
         self._picked: dict[str, list[str]] = {}
         self._arriving: dict[str, bool] = {}
         """The items whose arrival is implied. The flag is true for a return to the sender."""
@@ -176,13 +178,19 @@ class _Steps:
         """Gives the implied arrival of a container's amounts the time of its late receipt, so that
         a count in between includes them."""
         context, at_ms = self._context, self._context.action.event_time_ms
-        if self._effect not in {"receive", "accept"} or found.shipment is not None:
+        if self._effect not in {"receive", "accept"} or not found.entry.contains:
             return
-        for each in context.container(found.item).contents:
-            card = context.card(context.organization, each.item_class)
-            if later := [it.implied for it in card.lines if it.implied and it.at_ms > at_ms]:
-                key = context.organization, each.item_class
-                context.cards[key] = with_receipt(card, at_ms, later[0])
+        last, _ = context.timeline.locate(found.item, at_ms)
+        shipment = None if last is None else SHIPMENT.get(context.state, last.number)
+        if last is None or shipment is None or last.number in self._dated:
+            return
+        self._dated[last.number] = None
+        arrived = Tally(shipment.shipped)
+        arrived.add(shipment.open, -1)
+        for lot, count in arrived.amounts.items():
+            card = context.card(context.organization, lot)
+            if any(each.implied for each in card.lines):
+                context.cards[context.organization, lot] = with_receipt(card, at_ms, count)
                 context.check_lots(len(context.cards))
 
     def _note(self, found: Custody, *, is_inside: bool) -> None:

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.schema.goods import ITEM, REMARK, RemarkEntry
@@ -65,7 +67,7 @@ class Late:
         for item in context.named():
             remark = REMARK.get(context.state, number, item)
             if remark is not None and remark.kind == "passed":
-                context.passed.append(item)
+                self._add_to_history(item, -1)
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
             elif remark is not None and remark.kind == "borrowed":
@@ -198,8 +200,10 @@ class Late:
         action, first = self._context.action, later[0]
         if self._effect == "ship" and not is_export(action):
             last, _ = self._timeline.locate(item, self._context.at_ms)
-            is_relayed = first.is_rescan or (
-                last is not None and last.is_late and last.effect == "ship"
+            earlier = [it for it in self._timeline.after(item, -1) if it < first]
+            is_back = first.effect in _RECEIPTS and any(it.member == first.member for it in earlier)
+            is_relayed = (
+                is_back or first.is_rescan or bool(last and last.is_late and last.effect == "ship")
             )
             return (is_relayed and first.member != self._member) or any(
                 each.member == action.receiver
@@ -229,8 +233,7 @@ class Late:
     def _pass_over(self, item: str) -> None:
         context = self._context
         context.skipped[item] = None
-        context.passed.append(item)
-        context.write(item, context.known(item))
+        self._add_to_history(item, 1)
         self._remark(item, RemarkEntry("passed"))
         if self._effect not in _RECEIPTS:
             self._leave_old_container(item)
@@ -240,6 +243,14 @@ class Late:
         if is_ours and last.effect in _RECEIPTS and last.member == context.action.receiver:
             # The receipt of this shipping was mistaken for that of an earlier one.
             relocate(context, item, self._place_of(item), Place(last.member))
+
+    def _add_to_history(self, item: str, sign: int) -> None:
+        """Notes the event, or with a `sign` of -1 its reversal, for an item that stays put."""
+        context, entry = self._context, self._context.known(item)
+        context.passed.append(item)
+        if context.rule.status == "dispensed":  # A returned pack counts as used.
+            entry = replace(entry, uses=max(entry.uses + sign, 0))
+        context.write(item, entry)
 
     def _leave_old_container(self, item: str) -> None:
         """Unpacks an item that was loose at the event's time and has not been packed since."""

@@ -123,7 +123,13 @@ class Packer:
         known = context.state.read(ITEM.key(parent), ITEM)
         is_new = known is None or known.status in {"decommissioned", "undone"}
         if is_new and not gtin_of(parent):
-            self._entry = label(context, parent)
+            try:
+                self._entry = label(context, parent)
+            except Rejected:
+                if not context.action.may_wait:
+                    raise
+                # The container has another company's prefix, and its first event may be late.
+                raise Rejected("supply.unknown_item") from None
         elif known is not None and self._has_come_back(entry := context.known(parent)):
             break_up(context, parent, entry.custodian, entry.status)
             self._entry = replace(context.known(parent), status="active")

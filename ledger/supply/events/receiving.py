@@ -158,9 +158,10 @@ class Arrivals:
                 if may_draw:
                     left -= self._draw(receiver, item_class, left, only_returns=True)
                 left -= restock.take_amount(item_class, left, quantity.amount.unit)
+                may_draw = may_draw and not restock.may_await_dispensing
             if left and may_draw:
                 left -= self._draw(receiver, item_class, left)
-            if left and not self._confirm(quantity, left):
+            if left and not (may_draw and self._confirm(quantity, left)):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
@@ -176,7 +177,7 @@ class Arrivals:
         """Returns True if the ledger has already inferred the arrival of `count` millionths of a
         unit of the lot in `quantity`. The event is then noted as a late report of that arrival."""
         left = self._unconfirmed(quantity) - count
-        if left < 0 or self._returning or self._context.action.disposition == RETURNED:
+        if left < 0 or self._returning:
             return False
         self._set_unconfirmed(quantity, left)
         context, key = self._context, (self._context.organization, quantity.item_class)

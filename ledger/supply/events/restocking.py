@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.authority import organization_of
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
 from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import Status
@@ -16,6 +17,7 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_of
 from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.events.vouching import break_up
 from ledger.supply.holdings import ended
@@ -42,6 +44,9 @@ class Restock:
             self._order = ("exported",)
         self.may_be_shipped = self._order == _RETURNED_FROM
         """False for a surplus or an outside customer's return, which no member has shipped."""
+        role = organization_of(context.state, context.organization).role
+        self.may_await_dispensing = context.action.may_wait and role in DISPENSER_ROLES
+        """True if the goods may come from a ward whose dispensing event has yet to arrive."""
         self._taken = Tally()
         self._carried: dict[Status, Tally] = {}
         self.sources: dict[Status, None] = {}
@@ -85,6 +90,8 @@ class Restock:
         context, member = self._context, self._context.organization
         source = ended(member, status)
         there, loose = context.moves.after(context.state, lot, source)
+        if status == "decommissioned" and self.may_be_shipped and context.action.may_wait:
+            loose -= context.card(member, lot).lost  # Late events may yet explain a count's loss.
         if status != "dispensed":
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms

@@ -40,7 +40,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.quarantined": _HELD,
         "supply.held_inside": _HELD,
         "supply.in_transit": _GONE,
-        "supply.final": _GONE,
+        "supply.final": ("rejected.not_free", ("ship", "finish", "use")),
         "supply.not_in_transit": (UNANNOUNCED, ("receive",)),
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }
@@ -49,6 +49,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
 raises and the events that it applies to."""
 
 EARLY: Final = (
+    "supply.count_unclear",
     "supply.device_attached",
     "supply.device_not_attached",
     "supply.final",  # The goods may have been returned.
@@ -62,6 +63,7 @@ EARLY: Final = (
     "supply.not_sender",
     "supply.overtaken",
     "supply.unknown_item",
+    "supply.unverified",
 )
 """The rejections that a true event can get if it arrives before an event that it depends on."""
 

@@ -218,8 +218,12 @@ class _Tracer:
         ends = [sorted((each.start.number, each.end.number)) for each in stays]
         first = max([after + 1, *(each[0] for each in ends)])
         last = min([_FOREVER, *(each[1] for each in ends)])
+        recent = (EVENT.get(decoded(self.state), each) for each in history.events)
+        is_reordered = bool(stays) and any(each is not None and each.late for each in recent)
         for number, event in self._events(subject, history, first, last):
-            if number > after and self._belongs(subject, stays, number, event):
+            moment = _Moment(time_of(event), number, event.late or is_reordered)
+            is_within = number > after and all(each.covers(moment) for each in stays)
+            if is_within and self._belongs(subject, stays, number, event):
                 steps.setdefault(number, Step(number, subject, len(stays), event))
                 mine += 1
             if mine > self.left:
@@ -235,8 +239,6 @@ class _Tracer:
     def _belongs(
         self, subject: str, stays: tuple[_Packing, ...], number: int, event: EventEntry
     ) -> bool:
-        if not all(each.covers(_moment(number, event)) for each in stays):
-            return False
         if not stays or (stays[-1].emptied and number == stays[-1].end.number):
             return True
         is_named = _remark(self.state, subject, number) != "unnamed"

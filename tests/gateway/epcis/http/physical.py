@@ -1,10 +1,12 @@
 """Generates what physically happens to some goods, and the events in which members report it.
 
-The history knows nothing of the ledger, so tests can compare recalls with the truth.
+The history knows nothing of the ledger, so tests can compare the ledger's answers with the truth.
 """
 
 from collections import Counter, defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from itertools import count
 from typing import Any
 
 from client.epcis.keys import check_digit
@@ -13,7 +15,12 @@ from tests.gateway.epcis.http.market import AT_MS
 from tests.support.randomness import rng
 
 MANUFACTURER, WHOLESALER, HOSPITAL = "manufacturer", "wholesaler", "hospital-b"
+MEMBERS = (MANUFACTURER, WHOLESALER, HOSPITAL)
 EXPIRY = "2031-06-30"
+ADMINISTERING = {"bizStep": "https://ward.example/administering"}
+TAKE_HOME = {"bizStep": "retail_selling"}
+RETURNED = {"disposition": "returned"}
+Amounts = dict[str, int]
 
 
 @dataclass(frozen=True)
@@ -30,101 +37,197 @@ class Report:
 
 
 class History:
-    """Two lots of serialized packs in cases on a pallet, and two lots without serial numbers."""
+    """Two lots of serialized packs in cases on a pallet, and two lots without serial numbers.
 
-    def __init__(self, number: int, steps: int) -> None:
+    Members deliver, return, repackage, sell and count them. The hospital also compounds them, sends
+    them to its ward and gives them to patients. Its staff scan the packs of one lot, and record the
+    other by lot. If the history `is_ambiguous`, they mix both ways, so that the events no longer
+    show whether two reports mean the same dose.
+    """
+
+    def __init__(self, number: int, steps: int, *, is_ambiguous: bool = False) -> None:
+        self._is_ambiguous = is_ambiguous
         self.products = names.gtin(2 * number + 1), names.gtin(2 * number + 2)
         self.lots = [names.lot(gtin, lot) for gtin in self.products for lot in ("A", "B")]
         self.reports: list[Report] = []
         self.reached: defaultdict[str, set[str]] = defaultdict(set)
         """The patients and customers that physically got some of each lot."""
-        self._number = number
-        self._lot: dict[str, str] = {}
+        self.lot_of: dict[str, str] = {}
+        self.place: dict[str, str] = {}
+        """The member that has each item, until it is used or sold."""
+        self.journeys: defaultdict[str, list[int]] = defaultdict(list)
+        """The times at which each item was shipped, received, compounded or given."""
+        self.given: list[str] = []
+        """The packs that were scanned when they went into a patient."""
+        self.holders: defaultdict[str, set[str]] = defaultdict(set)
         self._parent: dict[str, str] = {}
-        self._place: dict[str, str] = {}
-        """The member that has each item, until it goes to a patient or customer."""
         self._bulk: Counter[tuple[str, str]] = Counter()
+        self._ward: list[tuple[list[str], Amounts]] = []
+        self._unsellable: set[str] = set()
+        self._labels = count(100 * number)
         self._make()
+        usual = (self._deliver, self._deliver, self._give) * 2
+        others = (self._sell, self._repackage, self._compound, self._supply_ward, self._use_on_ward)
         for _ in range(steps):
-            rng.choice((self._deliver, self._deliver, self._give, self._give, self._sell))()
+            rng.choice((*usual, *others, self._count))()
+
+    def stock(self, member: str, lot: str) -> int:
+        """Returns how many units of a lot are in a member's store, which excludes the ward."""
+        packs = [each for each, place in self.place.items() if place == member]
+        return self._bulk[member, lot] + [self.lot_of.get(each) for each in packs].count(lot)
+
+    def frauds(self) -> dict[str, Report]:
+        """Returns, by pack, what a dishonest wholesaler reports after everything has happened: it
+        sells copies of packs that patients got, and ships packs that others have. It may backdate
+        a claim on a pack that it never had, which no honest event can resemble."""
+        others = [it for it in self.lot_of if self.place.get(it, WHOLESALER) != WHOLESALER]
+        found = {}
+        for pack in (*self.given[:2], *rng.sample(others, min(len(others), 3))):
+            earlier = 0 if WHOLESALER in self.holders[pack] else rng.randrange(len(self.reports))
+            at_ms = self.now - 1_000 * earlier + 1 + len(found)
+            found[pack] = Report(WHOLESALER, events.shipping(WHOLESALER, [pack], HOSPITAL, at_ms))
+        return found
 
     def _make(self) -> None:
         for lot in self.lots[:2]:
             packs = [names.pack(self.products[0], f"{lot[-1]}{each}") for each in range(6)]
-            self._lot |= dict.fromkeys(packs, lot)
+            self.lot_of |= dict.fromkeys(packs, lot)
             self._report(
-                MANUFACTURER, events.commissioning(MANUFACTURER, packs, lot[-1], EXPIRY, self._now)
+                MANUFACTURER, events.commissioning(MANUFACTURER, packs, lot[-1], EXPIRY, self.now)
             )
         for lot in self.lots[2:]:
             self._bulk[MANUFACTURER, lot] = 40
-            self._report(
-                MANUFACTURER, events.making(MANUFACTURER, lot, "40", "", EXPIRY, self._now)
-            )
-        packs = rng.sample(sorted(self._lot), len(self._lot))
-        pallet, *cases = (names.sscc(10 * self._number + each) for each in range(5))
-        contents = {case: packs[3 * at : 3 * at + 3] for at, case in enumerate(cases)}
-        for parent, children in (*contents.items(), (pallet, cases[:3])):
-            self._parent |= dict.fromkeys(children, parent)
-            self._report(MANUFACTURER, events.packing(MANUFACTURER, parent, children, self._now))
-        self._place = dict.fromkeys((*packs, *cases, pallet), MANUFACTURER)
+            self._report(MANUFACTURER, events.making(MANUFACTURER, lot, "40", "", EXPIRY, self.now))
+        packs = rng.sample(sorted(self.lot_of), len(self.lot_of))
+        self.place = dict.fromkeys(packs, MANUFACTURER)
+        cases = [self._pack(MANUFACTURER, packs[at : at + 3]) for at in range(0, len(packs), 3)]
+        self._pack(MANUFACTURER, cases[:3])
         # Half of each lot without serial numbers reaches the hospital in a box.
-        box, amounts = names.sscc(10 * self._number + 5), dict.fromkeys(self.lots[2:], 20)
-        packing = events.packing(MANUFACTURER, box, [], self._now)
-        packing["childQuantityList"] = _quantities(amounts)["quantityList"]
-        self._report(MANUFACTURER, packing)
-        self._report(MANUFACTURER, events.shipping(MANUFACTURER, [box], HOSPITAL, self._now))
-        self._report(HOSPITAL, events.receiving(HOSPITAL, [box], self._now), implied=True)
-        self._report(HOSPITAL, events.unpacking(HOSPITAL, box, self._now), implied=True)
-        for lot, count in amounts.items():
-            self._bulk.update({(MANUFACTURER, lot): -count, (HOSPITAL, lot): count})
+        box, amounts = names.sscc(next(self._labels)), dict.fromkeys(self.lots[2:], 20)
+        packing = events.packing(MANUFACTURER, box, [], self.now)
+        self._report(MANUFACTURER, packing | _quantities(amounts, "childQuantityList"))
+        self._report(MANUFACTURER, events.shipping(MANUFACTURER, [box], HOSPITAL, self.now))
+        self._report(HOSPITAL, events.receiving(HOSPITAL, [box], self.now), implied=True)
+        self._report(HOSPITAL, events.unpacking(HOSPITAL, box, self.now), implied=True)
+        self._take_out(MANUFACTURER, [], amounts)
+        self._put(HOSPITAL, [], amounts)
 
     def _deliver(self) -> None:
-        sender, receiver = rng.choice(
-            (
-                (MANUFACTURER, WHOLESALER),
-                (MANUFACTURER, HOSPITAL),
-                (WHOLESALER, HOSPITAL),
-                (HOSPITAL, WHOLESALER),
-            )
-        )
-        items, amounts = self._pick(sender, containers=sender != HOSPITAL, most=15)
-        if not items and not amounts:
+        sender, receiver = sorted(rng.sample(MEMBERS, 2), key=MEMBERS.index)
+        marks = {}
+        if rng.random() < 0.3:
+            sender, receiver, marks = receiver, sender, rng.choice(({}, RETURNED))
+        items, amounts = self._pick(sender, containers=True, most=15)
+        if not (items or amounts) or self._unsellable.intersection(items):
             return
         self._take_out(sender, items, amounts)
-        shipping = events.shipping(sender, items, receiver, self._now)
-        shipping |= _quantities(amounts)
+        shipping = events.shipping(sender, items, receiver, self._moving(items))
+        shipping |= _quantities(amounts) | marks
         self.reports.append(Report(sender, shipping, by_lot=self._by_lot(shipping, items, amounts)))
         # The receiver scans either the container or everything directly inside it.
         inside = [each for each, parent in self._parent.items() if parent in items]
         scanned = inside if inside and rng.random() < 0.3 else items
-        receipt = events.receiving(receiver, scanned, self._now) | _quantities(amounts)
+        receipt = events.receiving(receiver, scanned, self._moving(items))
+        receipt |= _quantities(amounts) | marks
         by_lot = self._by_lot(receipt, items, amounts)
         self.reports.append(Report(receiver, receipt, implied=True, by_lot=by_lot))
-        self._place |= dict.fromkeys(self._with_contents(items), receiver)
-        self._bulk.update({(receiver, lot): count for lot, count in amounts.items()})
+        self._put(receiver, items, amounts)
         if scanned is inside:
-            del self._place[items[0]]
+            del self.place[items[0]]
             for each in inside:
                 del self._parent[each]
 
+    def _repackage(self) -> None:
+        """Moves a pack or case into a new container, or a pack into one that is in use."""
+        member = rng.choice(MEMBERS)
+        items, _ = self._pick(member, containers=True, most=1)
+        if not items or self._unsellable.intersection(items):
+            return
+        self._take_out(member, items, {})
+        used = [it for it, place in self.place.items() if place == member and it not in self.lot_of]
+        parent = rng.choice([None, *used]) if items[0] in self.lot_of else None
+        self._pack(member, items, parent)
+
     def _give(self) -> None:
+        """Gives goods to a patient to take home, through the pharmacy, or at the bedside."""
+        items, amounts = self._issue(most=2)
+        if not items and not amounts:
+            return
+        ways = [[TAKE_HOME], [{}, ADMINISTERING]]
+        on_ward = {lot for each in self._ward for lot in self._lots(*each)}
+        # No event says whether a dose without a serial number came from the store or the ward.
+        if self._is_ambiguous or on_ward.union(self.lots[:2]).isdisjoint(amounts):
+            ways.append([ADMINISTERING])
+        self._treat(items, amounts, *rng.choice(ways))
+
+    def _issue(self, most: int) -> tuple[list[str], Amounts]:
+        """Takes goods from the hospital's store, and returns them as its staff record them."""
+        first = len(self.reports)
+        items, amounts = self._pick(HOSPITAL, containers=False, most=most)
+        self._take_out(HOSPITAL, items, amounts)
+        self._remove(items)
+        lots = self._lots(items, amounts)
+        if not (rng.random() < 0.4 if self._is_ambiguous else self.lots[1] in lots):
+            return items, amounts
+        # An event that names only the lot cannot imply the unpacking of a pack.
+        self.reports[first:] = [replace(each, implied=False) for each in self.reports[first:]]
+        return [], lots
+
+    def _treat(self, items: list[str], amounts: Amounts, *steps: dict[str, str]) -> None:
+        patient = self._patient(self._lots(items, amounts))
+        for step in steps:
+            event = events.dispensing(HOSPITAL, items, self._moving(items)) | _quantities(amounts)
+            self._report(HOSPITAL, event | step, patient)
+        self.given += items
+
+    def _supply_ward(self) -> None:
+        items, amounts = self._issue(most=3)
+        if items or amounts:
+            self._ward.append((items, amounts))
+            event = events.dispensing(HOSPITAL, items, self._moving(items))
+            self._report(HOSPITAL, event | _quantities(amounts))
+
+    def _use_on_ward(self) -> None:
+        """Administers goods from the ward's stock, or returns them to the pharmacy."""
+        if not self._ward:
+            return
+        items, amounts = self._ward.pop(rng.randrange(len(self._ward)))
+        if rng.random() < 0.5:
+            self._treat(items, amounts, ADMINISTERING)
+            return
+        event = events.receiving(HOSPITAL, items, self._moving(items))
+        self._report(HOSPITAL, event | _quantities(amounts) | RETURNED)
+        self._put(HOSPITAL, items, amounts)
+        self._unsellable.update(items)
+
+    def _compound(self) -> None:
+        """Mixes goods into an infusion, or shares a vial between two, and gives them."""
         items, amounts = self._pick(HOSPITAL, containers=False, most=2)
         if not items and not amounts:
             return
-        first = len(self.reports)
         self._take_out(HOSPITAL, items, amounts)
-        patient = f"patient {len(self.reports)}"
-        self._hand_over(patient, items, amounts)
-        if items and rng.random() < 0.4:  # The ward knows only the lot.
-            items, amounts = [], {self._lot[items[0]]: 1}
-            self._require_unpacking(first)
-        event = events.dispensing(HOSPITAL, items, self._now) | _quantities(amounts)
-        event["bizStep"] = rng.choice(("dispensing", "https://ward.example/administering"))
-        self._report(HOSPITAL, event, patient)
+        self._remove(items)
+        for _ in range(rng.randint(1, 2) if items else 1):
+            bag = f"urn:infusion:{len(self.reports)}"
+            dated = events.receiving(HOSPITAL, [], self._moving(items))
+            mixing = {
+                **{name: dated[name] for name in ("eventTime", "eventTimeZoneOffset")},
+                "type": "TransformationEvent",
+                "inputEPCList": [names.link(each) for each in items],
+                "outputEPCList": [bag],
+            }
+            self._report(HOSPITAL, mixing | _quantities(amounts, "inputQuantityList"))
+            giving = events.dispensing(HOSPITAL, [], self.now) | {"epcList": [bag]} | ADMINISTERING
+            self._report(HOSPITAL, giving, self._patient(self._lots(items, amounts)))
 
-    def _require_unpacking(self, first: int) -> None:
-        """An event that names no pack cannot imply the unpackings from report `first` on."""
-        self.reports[first:] = [replace(each, implied=False) for each in self.reports[first:]]
+    def _count(self) -> None:
+        """Counts a lot without serial numbers, of which a unit may have been lost unnoticed."""
+        member, lot = rng.choice(MEMBERS), rng.choice(self.lots[2:])
+        if self._bulk[member, lot] > 1:
+            self._bulk[member, lot] -= rng.randint(0, 1)
+            event = events.receiving(member, [], self.now) | {"bizStep": "stock_taking"}
+            event["disposition"] = "completeness_verified"
+            self._report(member, event | _quantities({lot: self._bulk[member, lot]}))
 
     def _sell(self) -> None:
         seller = rng.choice((MANUFACTURER, WHOLESALER, WHOLESALER))
@@ -132,63 +235,86 @@ class History:
         if not items and not amounts:
             return
         self._take_out(seller, items, amounts)
+        self._remove(items)
         body = f"0614141{len(self.reports):05}"
         customer = body + check_digit(body)
-        self._hand_over(customer, items, amounts)
+        for lot in self._lots(items, amounts):
+            self.reached[lot].add(customer)
         destination = {"type": "owning_party", "destination": names.link(f"417/{customer}")}
-        event = events.shipping(seller, items, seller, self._now) | _quantities(amounts)
+        event = events.shipping(seller, items, seller, self._moving(items)) | _quantities(amounts)
         event["destinationList"] = [destination]
         by_lot = self._by_lot(event, items, amounts)
         self.reports.append(Report(seller, event, customer, by_lot=by_lot))
 
-    def _by_lot(
-        self, event: events.Event, items: list[str], amounts: dict[str, int]
-    ) -> events.Event:
-        packs = Counter(self._lot[it] for it in self._with_contents(items) if it in self._lot)
-        return event | {"epcList": []} | _quantities(amounts | packs)
+    def _by_lot(self, event: events.Event, items: list[str], amounts: Amounts) -> events.Event:
+        return event | {"epcList": []} | _quantities(self._lots(items, amounts))
 
-    def _pick(
-        self, member: str, *, containers: bool, most: int
-    ) -> tuple[list[str], dict[str, int]]:
+    def _lots(self, items: list[str], amounts: Amounts) -> Amounts:
+        packs = [each for each in self._with_contents(items) if each in self.lot_of]
+        return amounts | Counter(self.lot_of[each] for each in packs)
+
+    def _pick(self, member: str, *, containers: bool, most: int) -> tuple[list[str], Amounts]:
         """Returns one item or one amount that `member` has, or nothing."""
-        here = [each for each, place in self._place.items() if place == member]
-        filled = [each for each in here if self._lot.keys() & self._with_contents([each])]
-        units = [each for each in filled if each not in self._lot]
-        packs = [each for each in filled if each in self._lot]
+        here = [each for each, place in self.place.items() if place == member]
+        units = [each for each in here if each not in self.lot_of and self._lots([each], {})]
+        packs = [each for each in here if each in self.lot_of]
         items = units if containers and units and rng.random() < 0.6 else packs
         if items and rng.random() < 0.7:
             return [rng.choice(items)], {}
         lot = rng.choice(self.lots[2:])
-        count = min(rng.randint(1, most), self._bulk[member, lot])
-        return [], {lot: count} if count else {}
+        amount = min(rng.randint(1, most), self._bulk[member, lot])
+        return [], {lot: amount} if amount else {}
 
-    def _take_out(self, member: str, items: list[str], amounts: dict[str, int]) -> None:
-        """Takes goods out of stock, and out of their containers."""
-        self._bulk.subtract({(member, lot): count for lot, count in amounts.items()})
+    def _take_out(self, member: str, items: list[str], amounts: Amounts) -> None:
+        """Takes amounts out of stock, and items out of their containers."""
+        self._bulk.subtract({(member, lot): amount for lot, amount in amounts.items()})
         for item in items:
             self._unpack(member, item)
+
+    def _put(self, member: str, items: list[str], amounts: Amounts) -> None:
+        for each in self._with_contents(items):
+            self.place[each] = member
+            self.holders[each].add(member)
+        self._bulk.update({(member, lot): amount for lot, amount in amounts.items()})
+
+    def _remove(self, items: list[str]) -> None:
+        for each in self._with_contents(items):
+            del self.place[each]
+
+    def _pack(self, member: str, items: list[str], parent: str | None = None) -> str:
+        parent = parent or names.sscc(next(self._labels), member)
+        self._unpack(member, parent)
+        self.place[parent] = member
+        self._parent |= dict.fromkeys(items, parent)
+        self._report(member, events.packing(member, parent, items, self.now))
+        return parent
 
     def _unpack(self, member: str, item: str) -> None:
         """Unpacks from the outermost container inwards."""
         if parent := self._parent.pop(item, None):
             self._unpack(member, parent)
-            event = events.unpacking(member, parent, self._now)
+            event = events.unpacking(member, parent, self.now)
             event["childEPCs"] = [names.link(item)]
             self._report(member, event, implied=True)
 
-    def _hand_over(self, recipient: str, items: list[str], amounts: dict[str, int]) -> None:
-        gone = self._with_contents(items)
-        for lot in (*amounts, *(self._lot[each] for each in gone if each in self._lot)):
-            self.reached[lot].add(recipient)
-        for each in gone:
-            del self._place[each]
+    def _patient(self, lots: Iterable[str]) -> str:
+        patient = f"patient {len(self.reports)}"
+        for lot in lots:
+            self.reached[lot].add(patient)
+        return patient
+
+    def _moving(self, items: list[str]) -> int:
+        """Adds the current time to the journeys of `items` and their contents, and returns it."""
+        for each in self._with_contents(items):
+            self.journeys[each].append(self.now)
+        return self.now
 
     def _with_contents(self, items: list[str]) -> list[str]:
         inside = [each for each, parent in self._parent.items() if parent in items]
         return items + (self._with_contents(inside) if inside else [])
 
     @property
-    def _now(self) -> int:
+    def now(self) -> int:
         return AT_MS - 3_600_000 + 1_000 * len(self.reports)
 
     def _report(
@@ -197,6 +323,18 @@ class History:
         self.reports.append(Report(member, event, recipient, implied))
 
 
-def _quantities(amounts: dict[str, int]) -> dict[str, Any]:
-    listed = [{"epcClass": names.link(lot), "quantity": count} for lot, count in amounts.items()]
-    return {"quantityList": listed} if listed else {}
+def lagging(reports: list[Report]) -> list[Report]:
+    """Returns `reports` as they arrive if each member has one system per business step, and each
+    system is behind by its own number of events."""
+    lags: defaultdict[tuple[str, Any], int] = defaultdict(lambda: rng.choice((0, 0, 5, 20, 100)))
+    due = [at + lags[each.member, each.event.get("bizStep")] for at, each in enumerate(reports)]
+    return [reports[at] for at in sorted(range(len(reports)), key=due.__getitem__)]
+
+
+def shuffled(reports: list[Report]) -> list[Report]:
+    return rng.sample(reports, len(reports))
+
+
+def _quantities(amounts: Amounts, field: str = "quantityList") -> dict[str, Any]:
+    listed = [{"epcClass": names.link(lot), "quantity": amount} for lot, amount in amounts.items()]
+    return {field: listed} if listed else {}

@@ -235,3 +235,18 @@ async def test_a_warm_or_misdated_report_still_holds_the_members_packs(market: M
     event = events.receiving("hospital-b", PACKS[:1], AT_MS) | release
     assert problem(await market.b.post("/events", document(event)))["recorded"]
     assert market.item(PACKS[0]).holds, "a rejected event must not lift a hold"
+
+
+async def test_a_late_unpacking_alerts_the_member_that_loses_the_pack(market: Market) -> None:
+    case = names.sscc(1)
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS - 9),
+        events.packing("manufacturer", case, PACKS, AT_MS - 8),
+        events.shipping("manufacturer", [case], "hospital-b", AT_MS - 6),
+    )
+    await market.b.captured(events.receiving("hospital-b", [case], AT_MS - 5))
+    unpacking = events.unpacking("manufacturer", case, AT_MS - 7)
+    await market.a.captured(unpacking | {"childEPCs": [names.link(PACKS[0])]})
+    page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
+    assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("shipment.corrected", LOT)]

@@ -1,31 +1,60 @@
-"""Property tests that compare recalls with what physically happened, however it was reported
+"""Property tests that compare the ledger with what physically happened, however it was reported
 (invariant 14 in docs/ledger.md)."""
 
+from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
+from urllib.parse import quote
 
 import pytest
 
-from tests.gateway.epcis.epcis_client import Reply, document, problem
+from gateway.epcis.service.supply import EpcisSettings
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import EpcisClient, Reply, document, problem
 from tests.gateway.epcis.http.market import Market
-from tests.gateway.epcis.http.physical import HOSPITAL, MANUFACTURER, WHOLESALER, History, Report
+from tests.gateway.epcis.http.physical import (
+    HOSPITAL,
+    MANUFACTURER,
+    MEMBERS,
+    WHOLESALER,
+    History,
+    Report,
+    lagging,
+    shuffled,
+)
 from tests.support import campaign
 from tests.support.randomness import rng
 
 pytestmark = pytest.mark.slow
 STEPS = 40
+Order = Callable[[list[Report]], list[Report]]
+with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 
 
-async def begin(market: Market, number: int) -> History:
-    history = History(number, STEPS)
+async def begin(market: Market, number: int, *, is_ambiguous: bool = False) -> History:
+    history = History(number, STEPS, is_ambiguous=is_ambiguous)
     for product in history.products:
         await market.register(product)
     return history
 
 
+def client_of(market: Market, member: str) -> EpcisClient:
+    return {MANUFACTURER: market.a, WHOLESALER: market.third, HOSPITAL: market.b}[member]
+
+
+async def read(market: Market, member: str, path: str, **query: str) -> Any:
+    client = client_of(market, member)
+    reply = await client.get(f"{client.hospital.runner.url}/v1/{path}", params=query)
+    assert reply.status == 200, reply.body
+    return reply.document
+
+
 async def send(market: Market, report: Report) -> Reply:
-    client = {MANUFACTURER: market.a, WHOLESALER: market.third, HOSPITAL: market.b}[report.member]
+    client = client_of(market, report.member)
     is_given = report.member == HOSPITAL and report.recipient
     headers = {"Medlock-Patient": report.recipient} if is_given else {}
+    if report.event.get("bizStep") == "dispensing" and not is_given:
+        headers = {"Medlock-No-Patient": "true"}
     return await client.post("/events", document(report.event), headers=headers)
 
 
@@ -33,15 +62,20 @@ async def found_by(market: Market, recall: str, history: History) -> tuple[set[s
     """Returns all patients and customers that a recall lists, and the patients it is sure of."""
     everyone = sorted({"nobody"}.union(*history.reached.values()))
     rows = await market.patients(recall, everyone, limit=5)
+    rows = [each for each in rows if "no_patient" not in each["dispensing"]["cautions"]]
     sure = {each["patient"] for each in rows if "lot_unknown" not in each["dispensing"]["cautions"]}
     return {each["patient"] for each in rows} | await market.customers(recall), sure
 
 
 def untidy(reports: list[Report]) -> list[Report]:
     """Returns `reports` with some left out, late, repeated or by lot. Every handover to a patient
-    or customer is reported in the end, or nobody could know of it."""
+    or customer and every mixture is reported in the end, or nobody could know of it."""
     lost, late = rng.choice((0.05, 0.3)), rng.choice((0.1, 0.5))
-    kept = [each for each in reports if each.recipient or rng.random() > lost]
+    kept = [
+        each
+        for each in reports
+        if each.recipient or "outputEPCList" in each.event or rng.random() > lost
+    ]
     kept = [replace(it, event=it.by_lot) if it.by_lot and rng.random() < 0.3 else it for it in kept]
     sent = list(enumerate(kept))
     sent += rng.sample(sent, len(sent) // 10)
@@ -53,7 +87,7 @@ def untidy(reports: list[Report]) -> list[Report]:
 async def test_a_recall_finds_everyone_who_physically_got_the_goods(
     market: Market, number: int
 ) -> None:
-    history = await begin(market, number)
+    history = await begin(market, number, is_ambiguous=True)
     reports = untidy(history.reports)
     scopes = [*history.lots, *(f"01/{each}" for each in history.products)]
     # Some recalls overtake the events. The others are opened when all events have been sent.
@@ -63,8 +97,8 @@ async def test_a_recall_finds_everyone_who_physically_got_the_goods(
         if position in early:
             recalls.append((early[position], await market.recall(early[position])))
         reply = await send(market, report)
-        if reply.status != 201:
-            assert problem(reply).get("recorded", False) == bool(report.recipient), reply.body
+        if reply.status != 201 and report.recipient:
+            assert problem(reply)["recorded"], reply.body
     recalls += [(each, await market.recall(each)) for each in scopes]
     for scope, recall in recalls:
         truth = {who for lot in history.lots if scope in lot for who in history.reached[lot]}
@@ -105,3 +139,71 @@ async def test_an_honest_history_by_lot_is_never_called_counterfeit(
     for lot in history.lots:
         listed, _ = await found_by(market, await market.recall(lot), history)
         assert history.reached[lot] <= listed, lot
+
+
+async def arrive(market: Market, reports: list[Report]) -> None:
+    for report in reports:
+        reply = await send(market, report)
+        assert reply.status in {201, 202}, (report, reply.body)
+        if reply.status == 201:
+            await market.retried()
+
+
+async def is_approved(market: Market, pack: str) -> bool:
+    verdict = await read(market, HOSPITAL, "supply/verdict", code=names.link(pack))
+    return bool(verdict["dispensable"])
+
+
+async def attempts(market: Market) -> set[tuple[str, str]]:
+    """Returns each accused member with the goods in question."""
+    page = await read(market, HOSPITAL, "supply/alerts")
+    return {(each["organization"], it) for each in page["attempts"] for it in each["things"]}
+
+
+async def check_reality(market: Market, history: History) -> None:
+    for member in MEMBERS:
+        rows = (await read(market, member, "stock"))["rows"]
+        found = {it["id"]: (it["usable"], it["held"], it["on_the_way"]) for it in rows}
+        for product in history.products:
+            truth = sum(history.stock(member, lot) for lot in history.lots if product in lot)
+            assert found.get(f"01/{product}", (0, 0, 0)) == (truth, 0, 0), (member, product)
+    for pack in history.lot_of:
+        traced = await read(market, HOSPITAL, f"items/{quote(pack, safe='')}/trace")
+        steps = [each["event"] for each in traced["trace"]["legs"][0]["steps"][1:]]
+        journey = [each["event_time_ms"] for each in steps if each["kind"] != "aggregation"]
+        assert journey == history.journeys[pack], pack
+    for lot in history.lots:
+        listed, sure = await found_by(market, await market.recall(lot), history)
+        assert sure <= history.reached[lot] <= listed, lot
+
+
+@with_grace_period
+@pytest.mark.parametrize("order", [lagging, shuffled])
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+async def test_the_order_of_arrival_does_not_matter(
+    market: Market, number: int, order: Order
+) -> None:
+    history = await begin(market, number)
+    await arrive(market, order(history.reports))
+    await market.pass_grace_period()
+    assert await attempts(market) == set()
+    await check_reality(market, history)
+
+
+@with_grace_period
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None:
+    history = await begin(market, number)
+    frauds = history.frauds()
+    # If the wholesaler ships one pack twice, the ledger believes whichever event arrives first.
+    backdated = [it for pack, it in frauds.items() if WHOLESALER not in history.holders[pack]]
+    await arrive(market, shuffled([*history.reports, *backdated]))
+    await arrive(market, [each for each in frauds.values() if each not in backdated])
+    for pack in frauds:
+        if history.place.get(pack) != HOSPITAL:
+            receipt = Report(HOSPITAL, events.receiving(HOSPITAL, [pack], history.now + 500))
+            assert (await send(market, receipt)).status == 202
+            assert not await is_approved(market, pack), pack
+    await market.pass_grace_period()
+    assert await attempts(market) == {(WHOLESALER, pack) for pack in frauds}
+    await check_reality(market, history)

@@ -47,6 +47,7 @@ def goods(chain: SupplyHarness) -> list[Any]:
     found = [chain.custody(pack(each)) for each in "abc"]
     return [
         [(each.containers, each.custodian, bool(each.shipment), each.status) for each in found],
+        [(each.holds, each.entry.uses) for each in found if each.status == "active"],
         items.holders(chain.state, lot(), limit=9),
         [sorted(str(it) for _, it in table.scan(chain.state)) for table in (DISPENSING, EXPORT)],
     ]
@@ -72,6 +73,7 @@ CORRECTIONS = (
         "M shipping case H, H unpacking case, H shipping case M",
         "M packing case c, M unpacking case c, M shipping case H",
         "M shipping c W, W shipping c M, M receiving c, M shipping c H",
+        "M shipping c H, H dispensing c dispensed, H receiving c returned",
         "M shipping c H, H dispensing c, H administering c",
         "M shipping c H, H dispensing c, H receiving c returned, H dispensing c",
         "M shipping c H, H dispensing c partially_dispensed, H destroying c",
@@ -106,18 +108,18 @@ def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, t
 @pytest.mark.parametrize(
     ("text", "code"),
     [
-        ("M shipping c P, M shipping c H, H receiving c", "not_custodian"),
-        ("M shipping a P, M shipping case H, H receiving a", "not_custodian"),
-        ("M shipping c outside, M shipping c H, H receiving c", "not_custodian"),
-        ("W shipping c H, M shipping c H, H receiving c", "not_custodian"),
-        ("M unpacking case a, M shipping case H, H dispensing case", "overtaken"),
-        ("M unpacking case, M packing case c", "overtaken"),
+        ("M shipping c P, M shipping c H, H receiving c", "supply.not_custodian"),
+        ("M shipping a P, M shipping case H, H receiving a", "supply.not_custodian"),
+        ("M shipping c outside, M shipping c H, H receiving c", "supply.not_custodian"),
+        ("W shipping c H, M shipping c H, H receiving c", "supply.not_custodian"),
+        ("M unpacking case a, M shipping case H, H dispensing case", "supply.overtaken"),
+        ("M unpacking case, M packing case c", "supply.overtaken"),
     ],
 )
 def test_backdating_changes_no_later_fact(chain: SupplyHarness, text: str, code: str) -> None:
     late, *rest = begin(chain, text)
     assert all(chain.capture(*each).ok for each in rest)
-    assert chain.capture(*late).code == f"supply.{code}"
+    assert chain.capture(*late).code == code
 
 
 @pytest.mark.parametrize("scan", ["H receiving a", "H receiving case a", "H stocking a"])
