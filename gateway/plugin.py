@@ -24,6 +24,7 @@ from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
+from gateway.repository.recalled_patients import recall_alert
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port
@@ -124,6 +125,7 @@ def extension_of(gateway: Gateway) -> Extension:
     def attach(app: web.Application) -> None:
         app[app_keys.CHAIN] = gateway.chain
         app[app_keys.RESOURCES] = gateway.resources
+        app[app_keys.FAILURES] = gateway.failures
         app[app_keys.EXPORTS] = gateway.exports
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
@@ -139,6 +141,9 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.STAFF_SESSIONS] = gateway.staff_sessions
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
+        app[API].recorded_goods[gateway.chain.member] = partial(
+            recall_alert, gateway.record_index, gateway.supply.products.key
+        )
         app[API].waiting_dispensings = gateway.supply.waiting_dispensings
 
     async def reindex() -> Mapping[str, int]:

@@ -45,6 +45,11 @@ _CAUTIONS: Final = {
     "partly_indexed": "possibly affected (too many goods to index)",
     "no_patient": "ask the ward",
 }
+_GAPS: Final = {
+    "behind": "this node is cut off or still catching up; run this command again later",
+    "predecessor": "a former member's records were not searched; search the systems you took over",
+    "unindexed": "some records failed to be indexed; see `medlock status`",
+}
 _GONE: Final = frozenset({404, 410})
 
 
@@ -99,11 +104,12 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
 
 async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any]], list[str]]:
     """Returns the patients whose records name recalled goods, and why any may be missing."""
-    found, unread, gaps = [], 0, []
+    found, unread, gaps = [], 0, list[str]()
     try:
         async for page in session.api.pages(RECALL_RECORDS, "after", recall):
             found += [to_document(each) for each in page.items]
             unread += page.unread
+            gaps += [_GAPS[each] for each in page.gaps if _GAPS[each] not in gaps]
     except ApiError as error:  # The patients of the dispensing events must still be listed.
         gaps.append(
             f"your medical records were not searched in full ({error.code}); if you keep any here, "

@@ -56,6 +56,7 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Verdict,
 )
+from ledger.supply.quality.recalls import RELEASED_MAX
 from node.operator.errors import InvalidArgument
 
 _COUNT: Final = click.IntRange(0, 10**12)
@@ -227,7 +228,8 @@ async def close(session: Session, *, recall: bytes, lift: bool) -> None:
     The goods stay blocked unless you pass --lift.
     """
     made = await session.submit(RecallClose(recall, lift), recall=recall, lifted=lift)
-    while lift and (await session.api.get(endpoints.RECALL, recall)).recall.unreleased:
+    left = (await session.api.get(endpoints.RECALL, recall)).recall.unreleased if lift else 0
+    for _ in range(0, left, RELEASED_MAX):
         await session.submit(RecallClose(recall, lift))
     print_document(made, f"recall {'lifted' if lift else 'closed'} at height {made['height']}")
 

@@ -28,9 +28,7 @@ ALERTS: Final = {
     "export.taken_in": "another member took in goods that you sold outside the consortium",
     "intake.contested": "the first member claims goods that the second took in: ask a regulator",
     "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",
-    "recall.unclear": (
-        "the recall covers too many lots for the node to check: check your stock yourself"
-    ),
+    "recall.unclear": "the node cannot check all of this recall: check your stock and patients",
     "shipment.overdue": "the shipment was not received in time",
     "shipment.corrected": "a sender reported late that a container held less; check its contents",
     "shipment.incomplete": "the shipment was only partly received",

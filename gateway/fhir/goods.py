@@ -21,6 +21,7 @@ _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _LEADING_GTIN: Final = re.compile(r"(?:\]..)?[({]?01[)}]?([0-9]{14})")
+_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
@@ -39,7 +40,14 @@ _ANY_YEAR: Final = 2_000
 def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
-    gtins, lots, serials = _stated(resource)
+    gtins, lots, serials, barcodes = _stated(resource)
+    for barcode in barcodes:
+        gtin, lot, serial = _scanned(barcode.replace(" ", ""))
+        gtins.append(gtin)
+        lots.append(lot)
+        serials.append(serial)
+        if gtin and not re.search("[(:\x1d]", barcode) and _NEXT_FIELD.search(lot + serial):
+            yield gtin, "", ""  # The scanner may have dropped the separator between two fields.
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
     lots += [part for each in lots for part in re.split("[,;]", each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
@@ -49,8 +57,18 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
         yield from goods_in(inner)
 
 
-def _stated(resource: Resource) -> tuple[list[str], list[str], list[str]]:
-    """Returns the unchecked GTINs, lot numbers and serial numbers in a resource's own elements."""
+def bare(lot: str) -> str:
+    """Returns a lot number in lowercase, without spaces and punctuation."""
+    return re.sub(r"[\W_]", "", lot.lower())
+
+
+def readings(lot: str) -> set[str]:
+    """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
+    return set(map(bare, (lot, *re.split(r"[\s/#:+&()]+", lot, maxsplit=8)))) - {""}
+
+
+def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[str]]:
+    """Returns the unchecked GTINs, lots, serial numbers and barcodes in a resource itself."""
     gtins = _texts(resource, "udiCarrier.deviceIdentifier")
     lots = _texts(resource, "lotNumber", "batch.lotNumber", "instance.identifier.value")
     serials = _texts(resource, "serialNumber")
@@ -69,11 +87,7 @@ def _stated(resource: Resource) -> tuple[list[str], list[str], list[str]]:
             lots += _texts(resource, "valueString")
         elif _LOINC_UDI in values:
             barcodes += _texts(resource, "valueString")
-    for gtin, lot, serial in map(_scanned, barcodes):
-        gtins.append(gtin)
-        lots.append(lot)
-        serials.append(serial)
-    return gtins, lots, serials
+    return gtins, lots, serials, barcodes
 
 
 def _texts(element: Resource, *paths: str) -> list[str]:

@@ -65,7 +65,8 @@ def _add_vaccination(
         status = "entered-in-error"
     elif rxa.value(21) == "A":  # The vaccination may have been deleted before.
         status = status or "completed"
-    used = lots.setdefault(key, []) if status in (None, "completed") else []
+    is_given = status in (None, "completed")
+    used = lots.setdefault(key, []) if is_given else []
     used += filter(None, map(words, rxa.repetitions(15)))
     elements = {
         "status": status,
@@ -86,7 +87,7 @@ def _add_vaccination(
     if rxa.value(6) != _UNKNOWN_AMOUNT:
         elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
     defaults = {"status": "completed"}
-    fact = Fact(by_code=True)
+    fact = Fact(by_code=True, adds_lot=bool(used) and is_given and rxa.value(21) != "U")
     added = builder.add(
         group, "Immunization", key, elements, fact=fact, defaults=defaults, **options
     )

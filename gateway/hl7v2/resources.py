@@ -79,6 +79,8 @@ class Fact:
     amends: bool = False
     """Whether the segment changes an earlier statement, as a correction or cancellation does."""
     changes_drug: bool = False
+    adds_lot: bool = False
+    """Whether a vaccination keeps the lots of that day's other doses, which a recall must find."""
     is_untimed: bool = False
     """Whether a result has no time of its own (OBX-14)."""
     unplaced_key: str = ""
@@ -205,6 +207,13 @@ def apply(
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
     is_late = is_older(converted, before)
+    if converted.fact.adds_lot and before.get("status") == "completed":
+        lots = (
+            it for each in (before, changes) for it in str(each.get("lotNumber") or "").split(", ")
+        )
+        merged = changes["lotNumber"] = ", ".join(dict.fromkeys(filter(None, lots))) or None
+        if is_late and merged != before.get("lotNumber"):
+            return {converted.placeholder: before | {"lotNumber": merged}}
     if is_late and converted.type == "MedicationRequest":
         after = _with_late_order(before, replace(converted, changes=changes))
         return {converted.placeholder: after} if after != before else {}

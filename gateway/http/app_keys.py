@@ -6,6 +6,7 @@ from typing import Final
 from aiohttp import web
 
 from gateway.core.chain import Chain
+from gateway.core.failures import Failures
 from gateway.core.index_status import IndexStatus
 from gateway.epcis.service.supply import Supply
 from gateway.keys.inheritance import Inheritance
@@ -20,6 +21,7 @@ from gateway.signin.staff_names import StaffNames
 
 CHAIN: Final = web.AppKey[Chain]("chain")
 RESOURCES: Final = web.AppKey[ResourceStore]("resources")
+FAILURES: Final = web.AppKey[Failures]("failures")
 EXPORTS: Final = web.AppKey[Exports]("exports")
 REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
 IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")

@@ -5,6 +5,7 @@ from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import Meta
+from msgspec.structs import replace
 
 from chain.document import from_document
 from chain.errors import InvalidMessage
@@ -13,15 +14,17 @@ from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
 from client.models.paging import GoodsPage, Page
 from client.models.supply import Dispensing
-from client.recall_records import RECALL_RECORDS, AffectedPatients
+from client.recall_records import RECALL_RECORDS, AffectedPatients, RecordGap
 from client.redacted import Redacted
-from gateway.http.app_keys import CHAIN, RESOURCES, SUPPLY
+from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
 from gateway.http.records import NoteDocument
+from gateway.index.search.tables import CURSOR
 from gateway.records.permissions import Requester
 from gateway.repository.caller import Caller
 from gateway.repository.context import Context
 from gateway.repository.recalled_patients import affected_patients
 from ledger.ids import organization_owner
+from ledger.queries import predecessors
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
 from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of
@@ -122,13 +125,19 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
     caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
-    return await affected_patients(
+    gaps: list[RecordGap] = [] if call.backend.can_commit() else ["behind"]
+    page = await affected_patients(
         Context(app[RESOURCES], caller),
         recall,
         app[SUPPLY].products.key,
         call.arguments["limit"],
         call.arguments["after"] or "",
     )
+    if app[FAILURES].next(CURSOR):
+        gaps.append("unindexed")
+    if await read_state(call, lambda state: predecessors(state, known.member)):
+        gaps.append("predecessor")
+    return replace(page, gaps=tuple(gaps))
 
 
 @RECALL_ROUTES.route(

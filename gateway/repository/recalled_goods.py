@@ -10,8 +10,8 @@ from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.recall_records import RecordCaution
-from gateway.fhir.goods import Goods
-from gateway.fhir.search.parameters import WITHOUT_GTIN, WITHOUT_LOT
+from gateway.fhir.goods import Goods, bare, readings
+from gateway.fhir.search.parameters import LOT_READING, WITHOUT_GTIN, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
 from ledger.state import DecodedState
@@ -31,10 +31,12 @@ Cautions = tuple[RecordCaution, ...]
 
 @dataclass(slots=True)
 class _Part:
-    """What is recalled of one product. `item_lots` has `""` if the lot of an item is unknown."""
+    """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
+    `item_lots` has `""` if the lot of an item is unknown."""
 
     is_whole: bool = False
     lots: set[str] = field(default_factory=set)
+    bare_lots: set[str] = field(default_factory=set)
     items: set[str] = field(default_factory=set)
     item_lots: set[str] = field(default_factory=set)
 
@@ -60,13 +62,15 @@ class RecalledGoods:
                 part.lots.add(_lot_number(name))
             else:
                 part.items.add(fold_code(name))
-                part.item_lots.add(self._lot_of(name))
+                part.item_lots.add(bare(self._lot_of(name)))
+        for part in self._parts.values():
+            part.bare_lots.update(map(bare, part.lots))
 
     def terms(self) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
         yield WITHOUT_GTIN, "true"
         for gtin, part in self._parts.items():
-            yield from (("lot", each) for each in part.lots | part.item_lots)
+            yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
             name = "gtin" if part.is_whole or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")
@@ -86,9 +90,9 @@ class RecalledGoods:
         lot = fold_code(lot) or self._lot_of(item)
         if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
             return ()
-        if stated and part.lots and not lot:
+        if (stated and part.lots and not lot) or readings(lot) & part.bare_lots:
             return ("lot_unknown",)
-        is_in_lot = lot and lot in part.item_lots
+        is_in_lot = readings(lot) & part.item_lots
         may_be_in_lot = stated and (not lot or "" in part.item_lots)
         if part.items and not item and (is_in_lot or may_be_in_lot):
             return ("serial_unknown",)

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.recall_records import AffectedPatient, AffectedPatients, AffectedRecord
+from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
@@ -26,6 +27,8 @@ from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.schema.quality import ACKNOWLEDGMENT
+from ledger.state import StateReader, decoded
+from ledger.supply.queries.alerts import SupplyAlertKind
 
 _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
 
@@ -74,6 +77,27 @@ async def affected_patients(
         )
 
     return await context.in_thread(build)
+
+
+def recall_alert(
+    index: RecordIndex,
+    key_of: Callable[[str], bytes | None],
+    state: StateReader,
+    recall: bytes,
+    since_ms: int,
+) -> SupplyAlertKind | None:
+    """Returns an alert if a patient's record that was written since `since_ms` may name a recall's
+    goods. It identifies nobody, so no read is logged. Blocking."""
+    try:
+        matches = _matches(index, RecalledGoods(decoded(state), recall, key_of))
+    except DatabaseProblem:  # The ledger's own alerts must still be listed.
+        return "recall.unclear"
+    for match in matches:
+        entry = queries.record(state, match.record)
+        is_new = entry is not None and entry.timestamp_ms >= since_ms
+        if is_new and queries.organization_of_owner(state, owner_of(match.record)) is None:
+            return "recall.dispensed"
+    return None
 
 
 def _people(

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value, compact
-from gateway.fhir.goods import Goods, goods_in
+from gateway.fhir.goods import Goods, goods_in, readings
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -27,6 +27,7 @@ from gateway.fhir.search.entry import (
 )
 from gateway.fhir.search.parameters import (
     GOODS,
+    LOT_READING,
     WITHOUT_GTIN,
     WITHOUT_LOT,
     Parameter,
@@ -204,6 +205,7 @@ class _Extraction:
             "gtin": {("", gtin) for gtin, _, _ in self.goods if gtin},
             "lot": {(gtin, fold_code(lot)) for gtin, lot, _ in self.goods if lot},
             "serial": {(gtin, fold_code(serial)) for gtin, _, serial in self.goods if serial},
+            LOT_READING: {("", it) for _, lot, _ in self.goods for it in readings(lot)},
             WITHOUT_LOT: {("", gtin) for gtin, lot, _ in self.goods if gtin and not lot},
             WITHOUT_GTIN: {("", "true") for gtin, _, serial in self.goods if serial and not gtin},
         }

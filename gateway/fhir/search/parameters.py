@@ -22,6 +22,8 @@ COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
 """The search parameters that all resource types have, in addition to `_id` and `_lastUpdated`."""
 GOODS: Final = tuple(Parameter(name, "token") for name in ("gtin", "lot", "serial"))
 """The search parameters for the goods that a resource states. R4 has none for most elements."""
+LOT_READING: Final = "lot$reading"
+"""The name under which the `readings` of a lot number are indexed."""
 WITHOUT_LOT: Final = "gtin$without-lot"
 """The name under which a GTIN is also indexed if the resource does not state the lot."""
 WITHOUT_GTIN: Final = "serial$without-gtin"

@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import Final, get_args
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.authority import organization_of
 from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
@@ -47,6 +48,8 @@ from ledger.supply.quality.verdicts import quarantined_sources
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import measures
 
+_OPEN_VIAL_MS: Final = 28 * DAY_MS
+"""How long an opened multiple-dose vial may be used (USP <797>). A later use suggests a clone."""
 _ARRIVING: Final = ("receive", "accept", "void")
 _IN_STOCK: Final = ("picking", "stocking", "storing")
 """The business steps of observations that imply that the goods have been received."""
@@ -258,6 +261,7 @@ class _Steps:
             case "transform":
                 # A pharmacy draws from one vial for several preparations.
                 repeats = found.entry.status == "consumed" and _is_compounding(context)
+                repeats = repeats and abs(context.at_ms - found.entry.dated_ms) <= _OPEN_VIAL_MS
             case _:
                 is_write_off = self._effect == "finish" and rule.held and not action.quantities
                 repeats = is_write_off and found.status == rule.status

@@ -10,7 +10,17 @@ reaches only goods that the member made, or else anyone could have another membe
 
 from typing import Final
 
-from ledger.schema.goods import EVENT, LOT, RECORDED_LINKS, RECORDED_OUTPUT, LinksEntry, NumberEntry
+from msgspec.structs import replace
+
+from ledger.schema.goods import (
+    EVENT,
+    ITEM,
+    LOT,
+    RECORDED_LINKS,
+    RECORDED_OUTPUT,
+    LinksEntry,
+    NumberEntry,
+)
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.commissioning import class_of, make, uncommission
 from ledger.supply.events.event_context import EventContext
@@ -68,6 +78,10 @@ def _use_skipped(context: EventContext, sign: int) -> list[str]:
                 context.check_free(item, entry)
             context.tally(item, entry, used)
             context.write(item, entry)
+            # The vial keeps the date of its first use, which limits how long it can be shared.
+            ITEM.put(
+                context.state, item, entry=replace(context.known(item), dated_ms=entry.dated_ms)
+            )
 
     if skipped:
         context.skipped, context.guard = {}, None

@@ -132,22 +132,25 @@ def recall_new_lots(request: Request, lots: Iterable[str]) -> None:
 
 def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]) -> None:
     """Extends the recalls of the packs and lots in `sources` to `lots`, which were made of them."""
-    found = [
+    # One source per recall is enough, and all pairs would cost far more than the event's weight.
+    marks = {mark.recall: (mark, it) for it in sources for mark in recalls_on(request.state, it)}
+    found = (
         (lot, _inherited(mark, source, lot))
-        for source in sources
-        for mark in active_recalls(request.state, recalls_on(request.state, source))
-        if _read(request, mark.recall).outcomes
+        for mark, source in marks.values()
+        if (entry := _read(request, mark.recall)).outcomes and not entry.lifted
         for lot in lots
-    ]
+    )
     _spread(request, found)
 
 
 def _spread(request: Request, marks: Iterable[tuple[str, Recalled]]) -> None:
     """Adds (lot, mark) pairs to their recalls during an event, and follows the links from there. If
     there are too many links, a recall shows as incomplete until its author resumes it."""
-    distinct = {(lot, mark.recall): mark for lot, mark in marks}
-    if len(distinct) > LINKS_MAX:
-        raise Rejected("supply.too_many_lots", "items")
+    distinct = {}
+    for lot, mark in marks:
+        distinct[lot, mark.recall] = mark
+        if len(distinct) > LINKS_MAX:
+            raise Rejected("supply.too_many_lots", "items")
     for (lot, _), mark in distinct.items():
         _cover(request, lot, mark)
     recalls = dict.fromkeys(recall for _, recall in distinct)
@@ -179,7 +182,7 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
     pack = item_of(state, item_class)
     is_own_pack = pack is not None and request.member in (origin_of(pack) or ())
     if is_own_pack and manufacturer_of_class(state, item_class) is None:
-        return recalled
+        return replace(recalled, voucher=request.member, sole=True)
     own, lot = VOUCHED.get(state, item_class, request.member), lot_of(state, item_class)
     if own is None or lot is None or manufacturer_of_class(state, item_class) is not None:
         raise Rejected("recall.not_permitted", field)
@@ -210,7 +213,8 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
             break
         source = RECALL_COVERED.get(state, recall, ahead.position)
         assert source is not None, "a recall's list of covered lots has a gap"
-        found = next_outcome(state, _links_of(state, source), ahead.outcome)
+        linked = _links_of(state, source)
+        found = next_outcome(state, linked, ahead.outcome)
         if found is None:
             is_last = ahead.position + 1 == _read(request, recall).covered
             ahead = None if is_last else Ahead(ahead.position + 1, "")
@@ -219,6 +223,8 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
         ahead = replace(ahead, outcome=outcome)
         if is_made:
             mark = _marks(state, source.item_class, recall)[0]
+            if linked.endswith(SOME_PACKS):  # Another member may have vouched for those packs.
+                mark = replace(mark, sole=False)
             _cover(request, outcome, _inherited(mark, source.item_class, outcome))
     RECALL.put(state, recall, entry=replace(_read(request, recall), ahead=ahead))
 

@@ -40,7 +40,7 @@ from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, searched_lots
+from ledger.supply.queries.recalled import LOTS_READ_MAX, Index, claimed, indexed, searched_lots
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -79,7 +79,8 @@ SupplyAlertKind = Literal[
 """The kind of an alert. Those that need explaining are:
 
 - `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
-  until it acknowledges the recall. `recall.unclear` means that there are too many lots to check.
+  until it acknowledges the recall. `recall.unclear` means that there are too many lots to check,
+  or that the medical records cannot be searched.
 - `export.taken_in`: in the last 30 days, another member brought back goods that this one had
   shipped out of the consortium
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
@@ -92,6 +93,10 @@ SupplyAlertKind = Literal[
 - `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
   on, or another member's need for one that would otherwise expire in this member's stock
 """
+_GIVEN_OUT: Final[dict[SupplyAlertKind, Index]] = {
+    "recall.dispensed": DISPENSING,
+    "recall.exported": EXPORT,
+}
 
 
 class SupplyAlert(NamedTuple):
@@ -112,6 +117,10 @@ class AlertPage(NamedTuple):
     next: bytes | None
 
 
+Recorded: TypeAlias = Callable[[StateReader, bytes, int], SupplyAlertKind | None]
+"""A function that returns a recall's alert, if any, for medical records written since a time."""
+
+
 class View(NamedTuple):
     """What supply chain alerts are computed from: the state, the member to alert and the current
     time."""
@@ -119,6 +128,7 @@ class View(NamedTuple):
     state: StateReader
     member: str
     at_ms: int
+    recorded: Recorded | None = None
 
 
 Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
@@ -133,13 +143,15 @@ def alerts(
     limit: int,
     after: bytes = b"",
     more: tuple[Source, ...] = (),
+    *,
+    recorded: Recorded | None = None,
 ) -> AlertPage:
     """Returns a page of about `limit` alerts for `member` as of `at_ms`, most serious first.
 
     `after` is the previous page's `next` cursor. Alerts from one state entry stay on one page.
     `more` has additional functions that yield alerts, which precede only upcoming expiry.
     """
-    view, found = View(decoded(state), member, at_ms), list[SupplyAlert]()
+    view, found = View(decoded(state), member, at_ms, recorded), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")
     examined, sources = 0, (*_SOURCES, *more, _expiring)
     for number in range(first, len(sources)):
@@ -160,11 +172,12 @@ def _recalls(view: View, after: bytes) -> Found:
     }
     for key, (recall, entry) in sorted(ranked.items()):
         if key > after:
-            yield key, _of_recall(view, RECALL.key(recall), entry)
+            yield key, _of_recall(view, recall, entry)
+            # Any member can open large recalls, so their size counts toward the page's limit.
+            yield from [(key, ())] * (entry.covered // OPEN_RECALL_COST)
 
 
-def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
-    recall = key[len(RECALL.prefix) :]
+def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
     goods, has_more = claimed(view.state, recall, view.member)
     lots: dict[SupplyAlertKind, dict[str, None]] = {
         "recall.held": dict.fromkeys(each.item_class for each in goods),
@@ -185,10 +198,12 @@ def _of_recall(view: View, key: bytes, entry: RecallEntry) -> tuple[SupplyAlert,
         # An acknowledgment answers only for the events and goods that were known at its time.
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
         after = answer.events if answer is not None and is_answered else 0
-        if any(indexed(view.state, DISPENSING, lot, view.member, after)):
-            lots.setdefault("recall.dispensed", {})[lot.removesuffix(SOME_PACKS)] = None
-        if any(indexed(view.state, EXPORT, lot, view.member, after)):
-            lots.setdefault("recall.exported", {})[lot.removesuffix(SOME_PACKS)] = None
+        for kind, index in _GIVEN_OUT.items():
+            if any(indexed(view.state, index, lot, view.member, after)):
+                lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
+    since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
+    if view.recorded and (of_records := view.recorded(view.state, recall, since_ms)):
+        lots[of_records] = lots.get(of_records) or dict.fromkeys(entry.scope)
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))
         for kind, found in lots.items()

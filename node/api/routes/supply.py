@@ -483,7 +483,11 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
     def read(state: StateSnapshot) -> SupplyAlerts:
         after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
         of_stock = stock_alerts(recent_use(call, state, member, now_ms))
-        page = open_alerts(state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock)
+        is_own = member == call.authenticated.member  # Medical records are not common data.
+        recorded = call.api.recorded_goods.get(member) if is_own else None
+        page = open_alerts(
+            state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock, recorded=recorded
+        )
         alerts = tuple(SupplyAlert(*each) for each in page.alerts)
         attempts: list[RejectedAttempt] = []
         height, end = max(first, 1), min(first + BLOCKS_MAX, state.header.height + 1)

@@ -17,6 +17,7 @@ from chain.codec import Record
 from chain.document import to_document
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
+from ledger.supply.queries.alerts import Recorded
 from ledger.supply.queries.daily_use import DailyUse
 from limits.budget import FairBudget
 from limits.table import FairTable
@@ -153,6 +154,8 @@ class ApiState:
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     waiting_dispensings: Callable[[str], Awaitable[set[str]]] | None = None
     """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
+    recorded_goods: dict[str, Recorded] = field(default_factory=dict)
+    """Compares recalls with medical records, for the member whose gateway this node runs."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""
     network: PeerNetwork | None = None

@@ -31,10 +31,12 @@ from ledger.schema.care import ErasureApprove, ErasureRequest, HoldLift, HoldPla
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, ProposalVote, Subject
 from ledger.schema.goods import EVENT
 from ledger.schema.identity import OrganizationRekey
+from ledger.schema.quality import RecallOpen
 from ledger.schema.record import SOURCE
 from ledger.schema.succession import HandoverOffer, KeyRange
 from ledger.state import decoded
-from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
+from testnet.goods import events
+from tests.gateway.epcis.epcis_client import EpcisClient, document, event, event_id
 from tests.gateway.harness import SECRET
 from tests.gateway.hl7v2.feeds import LAB, oru, pid
 from tests.gateway.http.harness import (
@@ -370,3 +372,17 @@ async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_e
         assert (attested(earlier), attested(later)) == ({A: True}, {A: True, NEW: True})
         assert clinic.gateway.failures.usage().used == 0
         assert (await clinic.post("/Patient", patient("Ann"))).status == 201
+
+
+async def test_a_recall_says_that_it_skips_a_predecessors_records(harness: Harness) -> None:
+    a, gtin = harness.a, "00614141123452"
+    await b_leaves(harness, a)
+    intake = events.commissioning(A, [f"01/{gtin}/21/1"], "L1", "2031-06-30", 1_700_000_000_000)
+    client = EpcisClient(a)
+    job = await client.post("/capture", document(intake), headers={"Medlock-Intake": "true"})
+    assert (await client.finished(job.headers["Location"]))["success"]
+    builder = harness.builder(a.staff["administrator"])
+    builder.add(RecallOpen(recall := builder.new_id(), (f"01/{gtin}/10/L1",), False, "I", None))
+    await harness.finish(builder)
+    reply = await a.get(f"{a.runner.url}/v1/recalls/{recall.hex()}/records")
+    assert reply.document["gaps"] == ["predecessor"]

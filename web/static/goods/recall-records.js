@@ -3,17 +3,18 @@
 import { Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
-/** @typedef {{patients: any[], unread: number}} Recorded */
+/** @typedef {{patients: any[], unread: number, gaps: string[]}} Recorded */
 
 /** Searches the records, which logs a read of each. @param {Session} session @param {string} id */
 export async function recordedPatients(session, id) {
   /** @type {Recorded} */
-  const found = { patients: [], unread: 0 };
+  const found = { patients: [], unread: 0, gaps: [] };
   let query = "";
   do {
     const page = await session.get(`/v1/recalls/${id}/records${query}`);
     found.patients.push(...page.items);
     found.unread += page.unread;
+    found.gaps = [...new Set([...found.gaps, ...page.gaps])];
     query = page.next ? `?after=${encodeURIComponent(page.next)}` : "";
   } while (query);
   return found;
@@ -31,7 +32,7 @@ function row({ name, numbers, patient }, record) {
 }
 
 /** @param {Recorded} props */
-export function RecordedPatients({ patients, unread }) {
+export function RecordedPatients({ patients, unread, gaps }) {
   const rows = patients.flatMap((person) =>
     person.records.map((/** @type {any} */ record) => row(person, record)),
   );
@@ -43,6 +44,7 @@ export function RecordedPatients({ patients, unread }) {
   return html`
     <p class="notice">${t("goods.patients.recorded", { count: patients.length })}</p>
     ${unread > 0 && html`<p class="notice warning">${t("goods.patients.unread", { count: unread })}</p>`}
+    ${gaps.map((each) => html`<p class="notice warning">${t(`goods.patients.gaps.${each}`)}</p>`)}
     ${rows.length > 0 && html`<${Table} rows=${rows} titles=${titles} />`}
   `;
 }

@@ -6,11 +6,14 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
+from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
+from gateway.core.failures import FailurePosition
 from gateway.hl7v2.message import parse
+from gateway.index.search.tables import CURSOR
 from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import names
-from tests.gateway.epcis.http.market import PACK, PRODUCT, B, Market, commissioning
+from tests.gateway.epcis.http.market import PACK, PRODUCT, THIRD, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase
@@ -73,6 +76,11 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Serial": ([device(serialNumber=SERIAL)], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
     "Model": ([device(udiCarrier=[{"deviceIdentifier": PRODUCT}])], NO_LOT, "", NO_SERIAL),
     "Garbled": ([implant(f"(01){PRODUCT}(17)999999(10)L1")], NO_LOT, "", NO_SERIAL),
+    "Spaced": ([implant(f"(01) {PRODUCT} (10) L1 (21) {SERIAL}")], "", "", ""),
+    "Unseparated": ([implant(f"01{PRODUCT}10L121{SERIAL}")], NO_LOT, "", NO_SERIAL),
+    "Dated": ([implant(f"01{PRODUCT}21{SERIAL}17310630")], NO_LOT, "", NO_SERIAL),
+    "Hyphenated": ([shot("L-1", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Labeled": ([shot("Lot# L1/D7")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
     "Hibcc": ([implant("+H123/$$7L1", lotNumber="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Contained": ([given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])], "", "", NO_SERIAL),
     "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
@@ -206,3 +214,48 @@ async def test_reads_are_logged_and_unread_records_are_counted(market: Market) -
     url = f"{harness.b.runner.url}/v1/recalls/{recall}/records"
     assert (await market.b.get(url, who="administrator")).status == 403
     assert (await market.b.get(url.replace(recall, "0" * 32))).status == 404
+
+
+@pytest.mark.parametrize(
+    ("sent", "is_listed"),
+    [
+        ([(1, "L1", "A"), (2, "L2", "A")], True),
+        ([(2, "L2", ""), (1, "L1", "")], True),
+        ([(1, "L1", "A"), (2, "L2", "U")], False),
+        ([(1, "L1", "A"), (2, "L1", "D"), (3, "L2", "A")], False),
+    ],
+)
+async def test_only_a_correction_removes_a_lot(market: Market, sent: Any, is_listed: bool) -> None:
+    for minute, lot, action in sent:
+        dose = f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}"
+        data = message("VXU^V04", minute, pid(), dose)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, await recalled_lot(market))
+    assert bool(found) == is_listed
+
+
+async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:
+    harness, recall = market.harness, await recalled_lot(market)
+
+    async def kinds(member: str = B, **request: Any) -> list[str]:
+        url = harness.b.runner.url + SUPPLY_ALERTS.path
+        reply = await market.b.get(url, params={"organization": member}, **request)
+        return [each["kind"] for each in reply.document["alerts"]]
+
+    await write(market, "Cole", shot("L1", OTHER))
+    harness.b.staff["outsider"] = harness.a.staff["service"]
+    for family in ("Ames", "Bell"):
+        assert await kinds() == []
+        await write(market, family, shot("L1"))
+        assert await kinds() == ["recall.dispensed"]
+        assert await kinds(THIRD) == await kinds(who="outsider") == []
+        harness.clock.now_s += 1
+        answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 1, 1)
+        await harness.submit(harness.b.staff["service"], answer)
+
+
+async def test_records_that_await_indexing_are_reported(market: Market) -> None:
+    url = f"{market.harness.b.runner.url}/v1/recalls/{await recalled_lot(market)}/records"
+    assert (await market.b.get(url)).document["gaps"] == []
+    await market.harness.b.gateway.failures.add(FailurePosition(CURSOR, 1, 0, 0), b"", "Busy")
+    assert (await market.b.get(url)).document["gaps"] == ["unindexed"]

@@ -148,3 +148,8 @@ def test_intake_cannot_link_a_lot_to_the_case_of_another_product(chain: SupplyHa
     loose = take_in(chain, "pharmacy", "2")
     assert chain.submit("regulator-admin", recall(lot("L1", own))) == OK
     assert chain.dispense("pharmacy", loose) == OK
+
+
+def test_a_case_is_not_recalled_by_serial_number(made: SupplyHarness) -> None:
+    assert made.pack("manufacturer", CASE, ONE, TWO) == OK
+    assert made.submit("manufacturer-admin", recall(CASE)).code == "recall.packaging"

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from chain.types import DAY_MS
 from ledger.schema.goods import EXPORT, SupplyCapture
 from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import LotFacts
@@ -198,3 +199,23 @@ def test_packs_without_their_own_links_are_followed(
     assert not list(outcomes_of(decoded(chain.state), packs[0]))
     assert chain.submit(MAKER, recall(packs[0])).ok
     assert chain.ship("manufacturer", "hospital", BAG).code == "supply.recalled"
+
+
+def test_a_vial_is_shared_for_four_weeks_after_its_first_use(chain: SupplyHarness) -> None:
+    for days, code in ((0, "ok"), (27, "ok"), (2, "supply.final")):
+        chain.timestamp_ms += days * DAY_MS
+        assert chain.capture("hospital", mixing(chain, PACKS[2], f"{BAG}{days}")).code == code
+
+
+def test_an_invented_pack_does_not_block_what_others_made_of_its_lot(chain: SupplyHarness) -> None:
+    product, box = "01/00614141123452", "urn:example:box:1"
+    genuine, invented = f"{product}/21/1", f"{product}/21/2"
+    assert chain.commission("hospital", genuine, vouched=True).ok
+    additive = quantities((f"{product}/10/L1", 1, 0, ""))
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG, quantities=additive)).ok
+    assert chain.commission("wholesaler", invented, vouched=True).ok
+    assert chain.pack("wholesaler", box, invented).ok
+    assert chain.capture("wholesaler", mixing(chain, box, "urn:example:bag:2")).ok
+    assert chain.submit("wholesaler-admin", recall(invented)).ok
+    assert "recall.held" in kinds(chain)
+    assert chain.dispense("hospital", BAG).ok
