@@ -63,6 +63,7 @@ Readers = tuple[str, ...]
 EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
 _HEAVY: Final = "supply.heavy_event"
+_UNKNOWN_EVENT: Final = "supply.unknown_event"
 _STALE_KEY: Final = ("category.epoch_", "category.already_open")
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
 _RESERVE: Final = 8
@@ -255,11 +256,23 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
         await _commit_all(ledger, events, outcome)
     except CaptureFailed as failure:
         rejected = events[len(outcome.captured) :]
+        if failure.code == _UNKNOWN_EVENT and failure.event and failure.event.may_wait:
+            if await _is_recorded(ledger, failure.event):
+                failure.event = structs.replace(failure.event, may_wait=False)
+            else:  # The error declaration can be recorded only once, so it waits for its event.
+                rejected = [each for each in rejected if each.id != failure.event.id]
         failure.recorded = await _substitute(ledger, rejected, failure.code)
         outcome.failure = failure
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
     return outcome
+
+
+async def _is_recorded(ledger: Ledger, declaration: PlannedEvent) -> bool:
+    """Returns whether the chain has a recording of the event that `declaration` corrects."""
+    (each,) = await _prepare(ledger, [declaration])
+    names = event_names(each.event, await ledger.keys(each.involved))
+    return any(not it.entry.declares_error for it in await ledger.find(declaration.id, names))
 
 
 async def is_captured(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:

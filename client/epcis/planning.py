@@ -33,6 +33,7 @@ from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.steps import DISPENSING_STEPS
 from ledger.supply.quality.holds import HOLD_CODES
+from ledger.supply.queries.evidence import EARLY
 
 EVENT_LIST: Final = "/epcisBody/eventList"
 PLAN_BYTES_MAX: Final = 32 << 20
@@ -229,6 +230,9 @@ def recordings(
     is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
     is_report = event.binding and parsed.error_declaration is None and not (is_given or is_sold)
     is_report = is_report and (is_measured or is_adverse(parsed))
+    if parsed.biz_step == "receiving" and event.may_wait and code in EARLY and not parsed.epcs:
+        # An amount that has not arrived yet gets its hold when the receipt is accepted.
+        is_report = is_report and len(parsed.quantities) != 1
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION

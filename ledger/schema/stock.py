@@ -71,12 +71,14 @@ class Balance(Record, frozen=True):
 
 class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
-    written off `lost`, and have added `unverified`, which nobody commissioned."""
+    written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
+    out of containers on hold. The member can ship neither that nor what is unverified."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
     lost: Unsigned
     unverified: Unsigned
+    barred: Unsigned = 0
 
 
 class BlockedEntry(Record, frozen=True):

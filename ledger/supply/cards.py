@@ -111,16 +111,19 @@ def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, a
     moves.shift(lot, found, unit, written_off, member)
     moves.shift(lot, surplus, unit, NOWHERE, member)
 
-    if unverified := card.unverified + surplus:
+    unverified = card.unverified + surplus
+    if unverified or card.barred:
         places = (member, *(ended(member, status) for status in _KEPT))
         kept = sum([moves.after(state, lot, place)[0] for place in places])
         made = 0 if entry.amount is None else millionths(entry.amount)
-        if unverified > kept or (surplus > 0 and unverified > made):
+        if unverified + card.barred > kept or (surplus > 0 and unverified > made):
             raise Rejected("supply.unverified", "quantities")
         if kept > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
-    card = CardEntry(opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified)
+    card = CardEntry(
+        opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified, card.barred
+    )
     _check_range(card)
     CARD.put(state, member, lot, entry=card)
 

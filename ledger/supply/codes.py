@@ -371,7 +371,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The receiver is not a member.", "Check the id. GET /v1/members lists the members."
         ),
         "supply.unverified": Explanation(
-            "A surplus from a count is unverified. It cannot be shipped or exceed the whole lot.",
+            "A surplus from a count cannot be shipped or exceed the whole lot. Goods that were "
+            "given out of a container on hold cannot be shipped either.",
             "Capture the missing receipt, use or destroy the surplus, or count the lot again.",
         ),
     }

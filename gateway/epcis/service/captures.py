@@ -286,6 +286,8 @@ class Captures:
         wait, height = batch.progress.waiting[batch], self._chain.tip().height
         if self._is_overdue(batch):
             return True
+        if any(len(self.waiting.with_id(each.id)) > 1 for each in batch.declarations):
+            return True  # The declared event may have arrived and started to wait.
         if wait.code == BEHIND:
             return self.waiting.blocked_item(batch) is None
         if height == batch.height:
@@ -307,6 +309,9 @@ class Captures:
         if self._is_overdue(batch):
             events = [replace(each, may_wait=False) for each in events]
         item = self.waiting.blocked_item(batch) if events[0].may_wait else None
+        is_final = events[0].binding and not batch.events[0].may_wait
+        if is_final and batch.given and not self.waiting.with_id(events[0].id):
+            item = min(batch.given & self.waiting.given(), default=None)
         if item is None or await is_captured(self._ledger, events):
             outcome = await self._attempt(events)
         else:

@@ -79,6 +79,18 @@ class EventDocuments:
                 found.append(number or event_number(state, each.key, member, binding=False))
         return [number for number in found if number is not None]
 
+    def recordings(self, events: Iterable[Opened]) -> dict[int, int]:
+        """Maps the number of each binding event to that of its earlier recording. Blocking."""
+        found = {}
+        with self._chain.snapshot() as state:
+            for each in events:
+                first = event_number(
+                    state, each.entry.event, each.entry.organization, binding=False
+                )
+                if first is not None and first < each.number:
+                    found[each.number] = first
+        return found
+
     async def open(
         self, numbers: Iterable[int], use: Callable[[Iterator[Opened | Missing]], T]
     ) -> T:

@@ -222,7 +222,7 @@ class Events:
         """Decrypts `candidates` and returns those that match `query`. An event that is not
         downloaded yet is skipped, or raises `Busy` if `complete` is true."""
         by_number = {each.position.number: each for each in candidates}
-        opened = await self.open(list(by_number), complete=complete)
+        opened = await self._without_repeats(await self.open(list(by_number), complete=complete))
         criteria = query.criteria
 
         def look() -> list[tuple[Candidate, Opened]]:
@@ -234,6 +234,18 @@ class Events:
             return found
 
         return await self._chain.in_thread(look)
+
+    async def _without_repeats(self, events: list[Opened]) -> list[Opened]:
+        """Omits the events that were recorded before they were accepted. The recording stands for
+        both, because subscribers have already received it."""
+        earlier = await self._chain.in_thread(partial(self._documents.recordings, events))
+        recorded = await self.open(list(earlier.values())) if earlier else []
+        known = {(it.number, it.entry.facts, it.document) for it in recorded if not it.entry.error}
+        return [
+            it
+            for it in events
+            if (earlier.get(it.number), it.entry.facts, it.document) not in known
+        ]
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
         """Decrypts the events with these `numbers` that the organization can read. An event that

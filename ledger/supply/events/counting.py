@@ -9,6 +9,7 @@ from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.implied import unpack_loss
 from ledger.supply.holdings import has_goods
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.usage import PIECE
@@ -24,12 +25,14 @@ def count(context: EventContext) -> None:
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:
             raise Rejected("supply.count_too_old", "event_time_ms")
+        LOT.put(state, name, entry=replace(lot, history=context.history(name, lot.history)))
         if action.declares_error:
             lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
         else:
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
-        LOT.put(state, name, entry=replace(lot, history=context.history(name, lot.history)))
+            unpack_loss(context, name, lot.unit or "")
+            context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.
     context.settle()
 
 
@@ -37,9 +40,7 @@ def _counted(
     context: EventContext, card: CardEntry, quantity: ClassQuantity, unit: str | None, field: str
 ) -> CardEntry:
     counted = 0 if context.action.action == "DELETE" else millionths(quantity.amount)
-    if unit is None:
-        raise Rejected("supply.count_unclear", f"{field}.item_class")
-    if counted and unit != quantity.amount.unit:
+    if counted and (unit or "") != quantity.amount.unit:
         raise Rejected("supply.unit_differs", f"{field}.amount.unit")
     if counted > LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", f"{field}.amount")
@@ -53,6 +54,8 @@ def _counted(
     if context.action.may_wait and after > before and any(cases):
         # The surplus is probably a case whose receipt is late, and not loose goods.
         raise Rejected("supply.not_enough", f"{field}.amount")
-    if counted < 0 or max(after, 0) < packed:
+    # A loss inside containers is probably a case whose shipping is late.
+    may_be_shipped = context.action.may_wait and max(after, 0) < packed
+    if counted < 0 or (counted and unit is None) or may_be_shipped:
         raise Rejected("supply.count_unclear", f"{field}.amount")
     return card

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import MINUTE_MS
+from chain.types import DAY_MS, MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
@@ -368,8 +368,10 @@ class EventContext:
         """Returns the most serious quality hold on goods of a lot, or None. The result is cached.
         `origin` lists the members that brought the goods in from outside the consortium."""
         if (item_class, origin) not in self._class_holds:
-            # Goods that were used in time have not expired, however late that is reported.
-            at_ms = self.at_ms
+            # A dose that was given in time has not expired, however late that is reported. Other
+            # events keep goods in circulation, so their date is believed only for a day.
+            is_given = self.rule.who == "dispenser"
+            at_ms = self.at_ms if is_given else max(self.at_ms, self.now_ms - DAY_MS)
             holds = holds_of_class(self.state, item_class, at_ms, origin, self.organization)
             self._class_holds[item_class, origin] = holds[0] if holds else None
         return self._class_holds[item_class, origin]

@@ -79,6 +79,12 @@ def imply(context: EventContext) -> None:
         IMPLIED.put(context.state, context.number, name, entry=_SKIPPED)
 
 
+def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
+    """Unpacks as much of a lot as a count has found missing from the member's containers."""
+    context.rule = context.rule._replace(effect="finish")  # A mere observation opens nothing.
+    _Amounts(context).unpack(ClassQuantity(lot, Amount(0, 0, unit)), context.organization)
+
+
 def is_repeat(context: EventContext) -> bool:
     """Returns True if the event only repeats what the ledger already knows about all of its goods,
     and so has nothing left to do."""
@@ -388,9 +394,9 @@ class _Amounts:
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue
             try:
-                self._unpack(quantity, context.organization)
+                self.unpack(quantity, context.organization)
                 self._receive(quantity)
-                self._unpack(quantity, incoming(context.organization))
+                self.unpack(quantity, incoming(context.organization))
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
 
@@ -417,7 +423,7 @@ class _Amounts:
                 break
         return free + held
 
-    def _unpack(self, quantity: ClassQuantity, place: str) -> None:
+    def unpack(self, quantity: ClassQuantity, place: str) -> None:
         context, name = self._context, quantity.item_class
         for container in self._containers(quantity, place):
             inside = Tally(context.container(container).loose).amounts.get(name, 0)

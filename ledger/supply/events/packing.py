@@ -265,11 +265,19 @@ class Unpacker:
 
     def take_amounts(self, loose: Tally) -> None:
         """Unpacks goods that have no serial numbers. They inherit a quality hold that the
-        custodian's own event placed on the container. Any other hold causes a rejection."""
+        custodian's own event placed on the container. Any other hold causes a rejection, unless
+        the event admits it."""
         context = self._context
         inside = Tally(self._container.loose)
-        for index, quantity in enumerate(context.action.quantities):
+        if context.action.despite_hold and self._entry.holds & ~HELD_BY_EVENT:
+            # A false dispensing and its reversal must not free these goods for sale.
+            context.is_held = True
+            for lot, count in loose.amounts.items():
+                card = context.card(context.organization, lot)
+                context.cards[context.organization, lot] = replace(card, barred=card.barred + count)
+        elif context.action.quantities:
             self._check_loose()
+        for index, quantity in enumerate(context.action.quantities):
             item_class = quantity.item_class
             if inside.amounts.get(item_class, 0) < loose.amounts.get(item_class, 0):
                 raise Rejected("supply.not_enough", f"quantities[{index}].amount")
@@ -325,7 +333,6 @@ class Unpacker:
         context.moves.pack(loose, context.organization, -1)
         if self._entry.holds:
             count_blocked(context.state, context.organization, loose.contents(), -1)
-        if self._entry.holds & HELD_BY_EVENT:
             context.moves.hold(loose, context.organization)
 
     def _write(self, container: ContainerEntry) -> None:

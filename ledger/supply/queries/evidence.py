@@ -13,8 +13,20 @@ from typing import Final, NamedTuple
 from chain.block import Result
 from ledger.actions import Action
 from ledger.schema.goods import SupplyCapture
+from ledger.schema.quality import (
+    EXCURSION,
+    QUARANTINE,
+    RECALL,
+    RECALLED_PACK,
+    SUSPECT_HOLD,
+    SUSPICION,
+)
+from ledger.state import DecodedState, Overlay
+from ledger.supply.custody import class_holds, custody_of, origin_at
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
-from ledger.supply.naming import subjects_at
+from ledger.supply.naming import is_class, subjects_at, wider_class
+from ledger.supply.quality.holds import HOLD_CODES
+from ledger.supply.quality.roles import classes_in
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
 _LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
@@ -62,6 +74,7 @@ EARLY: Final = (
     "supply.not_receiver",
     "supply.not_sender",
     "supply.overtaken",
+    "supply.unknown_event",
     "supply.unknown_item",
     "supply.unverified",
 )
@@ -95,3 +108,41 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     is_local = result.code == "supply.unknown_item" and any(it[0].isalpha() for it in subjects)
     if rule_of(action).effect in effects and not (is_return or is_local):
         yield Attempt(kind, subjects)
+
+
+def may_predate_hold(
+    state: DecodedState, member: str, actions: Mapping[int, Action], result: Result
+) -> bool:
+    """Returns True if a quality hold rejected an event of `member` that may only be late: it is not
+    final, and the state shows no hold that had begun when the event happened."""
+    path = _PATH.match(result.field)
+    if path is None or result.code not in HOLD_CODES:
+        return False
+    action = actions.get(int(path["action"]))
+    if not isinstance(action, SupplyCapture) or not action.may_wait:
+        return False
+    names = set(subjects_at(action, path["field"]))
+    for found in filter(None, [custody_of(state, each) for each in names]):
+        names |= {*found.containers, *classes_in(state, found.item, found.entry)}
+    names |= {wider_class(each) for each in names}
+    return all(action.event_time_ms < at for it in names for at in _held_since(state, member, it))
+
+
+def _held_since(state: DecodedState, member: str, name: str) -> Iterator[int]:
+    """Yields the start of each dated hold on an item, or on `member`'s part of a lot or product."""
+    if is_class(name):
+        holds = class_holds(state, name, origin_at(state, name, member), member)
+        recalls = holds.recalls
+        if holds.expires_ms is not None:
+            yield holds.expires_ms
+    else:
+        recalls = pack.recalls if (pack := RECALLED_PACK.get(state, name)) else ()
+    yield from (it.opened_ms for each in recalls if (it := RECALL.get(state, each.recall)))
+    for _, placed in Overlay(state).scan(QUARANTINE.prefix_for(name), QUARANTINE):
+        if placed.right != "custodian" or placed.organization == member or not is_class(name):
+            yield placed.placed_ms
+    if (excursion := EXCURSION.get(state, name)) and excursion.disposal is None:
+        yield excursion.since_ms
+    report, cleared = SUSPECT_HOLD.get(state, name), SUSPICION.get(state, name)
+    if report and (cleared is None or cleared.cleared <= report.cleared):
+        yield report.reported_ms

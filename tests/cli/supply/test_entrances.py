@@ -276,3 +276,14 @@ def test_command_lists_what_waits_in_the_gateway(cli: SupplyCommands) -> None:
     assert "not in transit" in cli.output("supply", "waiting", "--as", US)
     cli.capture("manufacturer", events.shipping("manufacturer", [pack], US, AT_MS + 1))
     until(lambda: "no event" in cli.output("supply", "waiting", "--as", US), "the receipt")
+
+
+def test_command_cannot_give_out_a_pack_whose_dispensing_waits(cli: SupplyCommands) -> None:
+    (pack,), (missing,) = cli.delivered(), cli.commission()
+    first, options = events.dispensing(US, [pack, missing], AT_MS + 4), {"patient": "Ann"}
+    assert by_route(None, cli, first, options | {"Final": "false"}) is None
+    second = first | {"epcList": ["urn:example:infusion:1", names.link(pack)]}
+    error = by_command(cli, second, {"patient": "Bob"})
+    declared = first | {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
+    assert by_route(None, cli, declared, options) is None
+    assert (error["code"], error["recorded"]) == ("capture.behind", True)

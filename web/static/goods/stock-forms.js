@@ -52,8 +52,7 @@ export function Count(props) {
     );
     const packs = own && !row.unit ? own.pieces : 0;
     const counted = Number(quantity);
-    if (counted < exact(packs + (own?.packed ? valueOf(own.packed) : 0)))
-      throw new Problem("count.packed");
+    if (counted < packs) throw new Problem("count.serialized");
     const goods = { name: lot.id, quantity: counted, unit: row.unit };
     // An EPCIS quantity cannot be zero.
     const none = { action: "DELETE", quantityList: [{ epcClass: `https://id.gs1.org/${lot.id}` }] };

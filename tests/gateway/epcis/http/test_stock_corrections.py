@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from ledger.schema.goods import LotAmend
+from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
@@ -254,3 +255,52 @@ async def test_a_case_is_not_counted_twice_if_its_receipt_is_late(market: Market
     for event in (step("dispense 10", 3), step("count 100", 2), receipt):
         assert await send(market.b, event) == ""
     assert await stock(market.b) == (90, 0, 0)
+
+
+async def pack_bags(market: Market) -> str:
+    """Gives the hospital a pallet with two cases of 50 bags, and returns the pallet."""
+    await deliver(market)
+    pallet, *cases = (names.sscc(number, B) for number in range(3))
+    inside = {"childQuantityList": step("count 50", 0)["quantityList"]}
+    await market.b.captured(
+        *(events.packing(B, each, [], AT_MS + 1) | inside for each in cases),
+        events.packing(B, pallet, cases, AT_MS + 2),
+    )
+    return pallet
+
+
+@pytest.mark.parametrize("left", [93, 30, 0])
+async def test_a_count_writes_off_a_loss_inside_containers(market: Market, left: int) -> None:
+    await pack_bags(market)
+    count = step(f"count {left}", 1)
+    for event, level in ((count, left), (count | WRONG, 100)):
+        assert await send(market.b, event) == ""
+        assert await stock(market.b) == (level, 0, 0)
+
+
+async def test_bags_given_from_a_held_case_leave_the_stock_for_good(market: Market) -> None:
+    placed = QuarantinePlace(await pack_bags(market), "other", None)
+    await market.harness.submit(market.harness.b.staff["administrator"], placed)
+    given = step("dispense 100", 1)
+    assert await send(market.b, given) == "supply.quarantined"
+    assert await stock(market.b) == (0, 0, 0)
+    assert await send(market.b, given | WRONG) == ""
+    assert await stock(market.b) == (0, 100, 0)
+    released = {"bizStep": "inspecting", "disposition": "conformant"}
+    assert await send(market.b, step("count 100", 2) | released) == ""
+    sale = events.shipping_of_amount(B, LOT, "1", "", THIRD, AT_MS + 3_000)
+    assert await send(market.b, sale) == "supply.unverified"
+
+
+async def test_backdating_neither_ships_nor_relabels_expired_goods(market: Market) -> None:
+    early_ms = AT_MS - 60 * 86_400_000
+    made = events.making(B, LOT, "100", "", "2023-10-31", early_ms)
+    assert await send(market.b, made, **{"Medlock-Intake": "true"}) == ""
+    sale = events.shipping_of_amount(B, LOT, "10", "", THIRD, early_ms + 1)
+    mixed = {name: sale[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+        "type": "TransformationEvent",
+        "bizStep": "assembling",
+        "inputQuantityList": sale["quantityList"],
+        "outputEPCList": ["urn:example:infusion:1"],
+    }
+    assert [await send(market.b, each) for each in (sale, mixed)] == ["supply.expired"] * 2

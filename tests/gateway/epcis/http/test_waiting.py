@@ -1,5 +1,6 @@
 """Tests of events that reach a gateway before the events that they depend on."""
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.epcis.service.waiting import BATCH_BYTES_MIN
 from ledger.schema.identity import PrincipalBlock
+from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import Reply, document, encoded, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
@@ -236,3 +238,83 @@ async def test_early_sale_and_return_count_once(market: Market) -> None:
     await market.retried()
     exports = await read(market, f"items/{encoded(LOT)}/exports")
     assert [each["amount"]["mantissa"] for each in exports["items"]] == [5, 2]
+
+
+def bags(quantity: int, after_ms: int, **fields: str) -> dict[str, Any]:
+    amounts = [{"epcClass": names.link(LOT), "quantity": quantity}]
+    return events.receiving(B, [], AT_MS + after_ms) | {"quantityList": amounts} | fields
+
+
+async def stock(market: Market) -> list[tuple[int, int]]:
+    return [(each["usable"], each["held"]) for each in (await read(market, "stock"))["rows"]]
+
+
+@pytest.mark.parametrize("hold", ["recalled", "quarantined"])
+async def test_only_a_dose_given_after_a_hold_is_published(market: Market, hold: str) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    if hold == "recalled":
+        await market.recall(LOT)
+    else:
+        placed = QuarantinePlace(LOT, "other", None)
+        await market.harness.submit(market.harness.a.staff["administrator"], placed)
+    later_ms = int(market.harness.clock.now_s * 1_000) + 60_000 - AT_MS
+    for pack, after_ms, attempts in ((ONE, 3, []), (TWO, later_ms, [f"supply.{hold}"])):
+        assert problem(await give(market, "Ann", given(pack, after_ms=after_ms)))["recorded"]
+        assert (market.item(pack).status, await published(market)) == ("dispensed", attempts)
+
+
+@pytest.mark.parametrize("is_shipped", [False, True])
+async def test_error_declaration_waits_for_its_event(market: Market, is_shipped: bool) -> None:
+    await make(market)
+    await ship(market, ONE if is_shipped else TWO)
+    declared = await give(market, "Ann", given(ONE) | DECLARED)
+    assert declared.status == 202
+    await give(market, "Ann", given(ONE))
+    await market.retried()
+    assert await errors(market, declared) == (await read(market, "supply/waiting"))["items"] == []
+    assert market.item(ONE).status == "active"
+    assert await market.patients(await market.recall(LOT), ["Ann"]) == []
+
+
+async def test_queries_list_an_event_that_has_waited_once(market: Market) -> None:
+    await make(market)
+    await give(market, "Ann", given(ONE) | {"eventID": "urn:own:1"})
+    await ship(market, ONE)
+    await market.retried()
+    await market.settled()
+    for path in ("/bizSteps/dispensing/events", f"/events/{encoded('urn:own:1')}"):
+        for client in (market.b, market.third):
+            assert (await client.get(path)).body.count(b'"eventTime"') == 1
+
+
+async def test_final_dispensing_cannot_overtake(market: Market) -> None:
+    await make(market)
+    await ship(market, ONE)
+    await give(market, "Ann", given(ONE, TWO))
+    headers = {"Medlock-Patient": "Bob", "Medlock-Final": "true"}
+    refused = problem(await market.b.post("/events", document(given(ONE)), headers=headers))
+    assert (refused["code"], refused["recorded"]) == ("capture.behind", True)
+
+
+async def test_early_receipt_of_damaged_bags_holds_them_once(market: Market) -> None:
+    await market.register(PRODUCT)
+    send = partial(events.shipping_of_amount, "manufacturer", LOT)
+    made = events.making("manufacturer", LOT, "60", "", "2031-06-30", AT_MS)
+    await market.a.captured(made, send("50", "", B, AT_MS + 1))
+    await market.b.captured(bags(50, 2))
+    await market.b.capture(bags(10, 4, disposition="damaged"))
+    await market.a.captured(send("10", "", B, AT_MS + 3))
+    await market.retried()
+    assert await stock(market) == [(50, 10)]
+
+
+async def test_count_of_serialized_packs_waits_until_it_agrees(market: Market) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    await market.b.captured(events.receiving(B, PACKS, AT_MS + 2))
+    count = bags(2, 9, bizStep="stock_taking", disposition="completeness_verified")
+    counted = await market.b.post("/events", document(count))
+    assert counted.status == 202
+    await give(market, "Ann", given(ONE))
+    assert (await errors(market, counted), await stock(market)) == ([], [(2, 0)])

@@ -141,7 +141,7 @@ def test_a_count_waits_for_the_receipt_of_a_case(site: SupplyHarness) -> None:
     assert site.ship("manufacturer", "hospital", CASE) == OK
     assert count(quantities=bags(30), may_wait=True).code == "supply.not_enough"
     assert site.receive("hospital", CASE) == count(quantities=bags(30), may_wait=True) == OK
-    assert count(quantities=bags(9)).code == "supply.count_unclear"
+    assert count(quantities=bags(9), may_wait=True).code == "supply.count_unclear"
     assert count(quantities=bags(61)).code == "supply.unverified"
 
 
