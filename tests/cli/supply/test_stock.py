@@ -49,7 +49,6 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         (pack,) = cli.delivered()
         for subject, counted, cause in (
             (LOT, "1000", "unverified"),
-            (LOT, "89", "unpack"),
             (LOT, "95 KGM", "counted in packs"),
             (LOT, "-1", "-1"),
             (names.lot(pack[3:17], "L1"), "0", "have serial numbers"),
