@@ -191,6 +191,10 @@ class Moves:
             self._units.setdefault(lot, unit)
             self._change(lot, source, 0, -count, 0)
             self._change(lot, target, 0, count, 0)
+            if source is not None and parts_of(source)[2] == "decommissioned":
+                # Goods that are written off keep their hold, because they may be found again.
+                start, end = (source, target) if count > 0 else (target, source)
+                self._targets.setdefault((lot, start), end)
 
     def amounts(self) -> dict[tuple[str, str], tuple[int, int]]:
         """Returns the change in the amount, and in its unpacked part, by (lot, location)."""
@@ -256,7 +260,8 @@ class Moves:
             sums.count += count
             sums.packed += packed
             staying = sums.count - sums.packed
-            gone = min(sums.held, loose - staying if held_first else sums.held - staying)
+            is_first = held_first or parts_of(at[1])[2] == "decommissioned"
+            gone = min(sums.held, loose - staying if is_first else sums.held - staying)
             if held_too and gone > 0:
                 sums.held -= gone
                 target = self._targets.get(at)

@@ -399,7 +399,7 @@ class EventContext:
         card = cards.with_line(self.card(self.organization, lot), line)
         stock = cards.balance_of(card.opening, card.lines).stock
         spare = cards.doubtful_loss(self.state, self.organization, lot, self.at_ms)
-        return 0 if stock >= 0 and spare and wanted <= loose + spare else count - loose - stock
+        return 0 if stock >= 0 and spare and 0 < wanted <= loose + spare else count - loose - stock
 
     def _line(self, at_ms: int, status: Status, count: int, loose: int) -> CardLine:
         """Returns the stock card line for `count` more goods with `status`, `loose` unpacked."""

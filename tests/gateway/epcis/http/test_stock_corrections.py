@@ -304,3 +304,11 @@ async def test_backdating_neither_ships_nor_relabels_expired_goods(market: Marke
         "outputEPCList": ["urn:example:infusion:1"],
     }
     assert [await send(market.b, each) for each in (sale, mixed)] == ["supply.expired"] * 2
+
+
+async def test_correcting_a_count_releases_no_damaged_goods(market: Market) -> None:
+    await deliver(market)
+    await market.b.captured(step("count 50", 1) | {"disposition": "damaged"})
+    for second, (counted, usable, held) in enumerate([(1, 0, 1), (60, 10, 50), (100, 50, 50)], 2):
+        assert await send(market.b, step(f"count {counted}", second)) == ""
+        assert await stock(market.b) == (usable, held, 0)
