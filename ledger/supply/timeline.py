@@ -72,7 +72,7 @@ class Timeline:
                 return max(moves, default=None), containers
             item = last.container
             for emptying in self.emptyings(item):
-                if last < emptying and emptying.at_ms <= at_ms:
+                if last[:2] < emptying[:2] and emptying.at_ms <= at_ms:
                     return emptying, containers
             containers.append(item)
         return None, containers

@@ -6,12 +6,14 @@ from typing import Any, get_args
 import pytest
 
 from ledger.schema.goods import CONTAINER, HELD_SUSPECT, SupplyCapture
+from ledger.schema.stock import CARD
 from ledger.schema.supply_fields import Status
 from ledger.state import DecodedState, Meter, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.holdings import location_of
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.queries import items
+from ledger.supply.timeline import Timeline
 from tests.ledger.harness import START_MS
 from tests.ledger.supply.harness import ROLES, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.stock_reference import check_blocked
@@ -29,17 +31,26 @@ STEPS = (
 DISPOSITIONS = (*(None,) * 9, "returned", "returned", "damaged", "active", "partially_dispensed")
 
 
-def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:
+def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:  # noqa: C901
     listed = rng.sample(PACKS + BOXES, rng.choice((0, 0, 1, 1, 1, 2, 3)))
     fields: dict[str, Any] = {"disposition": rng.choice(DISPOSITIONS)}
     if not listed or rng.random() < 0.2:
         fields["quantities"] = quantities((lot(), rng.randint(1, 9), 0, ""))
-    if rng.random() < 0.4:
-        fields["event_time_ms"] = rng.randint(START_MS, chain.timestamp_ms)
-    who = rng.choice(MEMBERS)
-    if listed and rng.random() < 0.6:
-        who = chain.custody(listed[0]).custodian
+    who, at_ms = rng.choice(MEMBERS), chain.timestamp_ms
+    if rng.random() < 0.5:
+        at_ms = rng.choice((*[rng.randint(START_MS, at_ms)] * 9, START_MS, at_ms + 60_000))
+    fields["event_time_ms"] = at_ms
     choice, parent = rng.random(), rng.choice(BOXES * 3 + PACKS)
+    if listed and rng.random() < 0.8:
+        move, around = Timeline(DecodedState(chain.state)).locate(listed[0], at_ms)
+        who = move.holder if move else chain.custody(listed[0]).custodian
+        parent = rng.choice((parent, *around[:1]))
+    if choice > 0.95:
+        fields["disposition"] = "completeness_verified"
+        fields["quantities"] = quantities((lot(), rng.randint(1, 45), 0, ""))
+        return who, chain.event("object", "OBSERVE", "stock_taking", **fields)
+    if choice < 0.04:
+        return who, chain.event("aggregation", "DELETE", "x", parent=parent, event_time_ms=at_ms)
     if choice < 0.45:
         kind: Any = rng.choice(("aggregation", "aggregation", "association"))
         action: Any = rng.choice(("ADD", "ADD", "ADD", "DELETE"))
@@ -59,8 +70,9 @@ def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:
 
 def check_goods(chain: SupplyHarness) -> None:
     holdings = [each for _, each in items.holders(chain.state, lot(), limit=99)]
+    made = 40_000_000 + sum(card.unverified for _, card in CARD.scan(chain.state))
     assert sum(each.pieces for each in holdings) == len(PACKS)
-    assert sum(millionths(each.amount) for each in holdings if each.amount) == 40_000_000
+    assert sum(millionths(each.amount) for each in holdings if each.amount) == made
     loose = {name: each.loose for name, each in CONTAINER.scan(chain.state) if each.loose}
     state = Overlay(DecodedState(chain.state))
     state.meter = Meter(10**6, pytest.fail)
@@ -80,6 +92,21 @@ def check_goods(chain: SupplyHarness) -> None:
     packed = sum(millionths(it.amount) for each in loose.values() for it in each if it.amount)
     assert sum(millionths(each.packed) for each in holdings if each.packed) == packed
     check_blocked(chain)
+    check_totals(chain)
+
+
+def check_totals(chain: SupplyHarness) -> None:
+    """Compares the totals of containers and shipments with the items in them."""
+    found = [chain.custody(each) for each in PACKS + BOXES]
+    for name, box in CONTAINER.scan(chain.state):
+        inside = [it for it in found if name.decode() in it.containers]
+        assert box.children == sum(it.containers[0] == name.decode() for it in inside)
+        assert sum(it.pieces for it in box.contents) == sum(it.item in PACKS for it in inside)
+        assert box.held == sum(bool(it.entry.holds) for it in inside)
+        assert all(it.containers.index(name.decode()) < box.levels for it in inside)
+    sent = [it for who in MEMBERS for it in items.shipments_to(chain.state, who, limit=99)]
+    moving = Counter(it.shipment for it in found if it.shipment and not it.containers)
+    assert Counter({number: it.items for number, it in sent}) == moving
 
 
 def test_random_events_are_accepted_or_rejected() -> None:

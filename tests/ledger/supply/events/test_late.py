@@ -140,3 +140,9 @@ def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, u
     before = goods(chain)[0]
     assert chain.capture(*using) == OK
     assert goods(chain)[0] != before
+
+
+def test_a_tote_that_came_back_is_emptied_and_filled_by_one_event(chain: SupplyHarness) -> None:
+    text = "M shipping case outside, M packing case c, M shipping c P, M shipping case H"
+    *first, late, last = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*first, last, late))
