@@ -30,7 +30,7 @@ ALERTS: Final = {
     "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",
     "recall.unclear": "the node cannot check all of this recall: check your stock and patients",
     "shipment.overdue": "the shipment was not received in time",
-    "shipment.corrected": "a sender reported late that a container held less; check its contents",
+    "shipment.corrected": "a sender changed what a container held after shipping it; check it",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",
     "lot.expires_within_30_days": "you have stock of this lot, and it expires within 30 days",

@@ -477,7 +477,7 @@ class ContainerEntry(Record, frozen=True):
     - `outside`: the latest periods in which devices measured an out-of-range temperature
     - `opened`: the event number of the latest implied unpacking, in which an event used something
       inside without reporting that it was unpacked, or 0 if there was none
-    - `scanned_ms`: the latest time at which an item directly inside was received or observed
+    - `scanned_ms`: the latest time at which an item inside was received or observed
     """
 
     generation: Unsigned

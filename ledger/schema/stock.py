@@ -7,7 +7,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.types import Milliseconds, Unsigned
 from ledger.schema.supply_fields import Amount, LotName
-from ledger.schema.table import Table, terminated, text
+from ledger.schema.table import MeteredTable, Table, terminated, text
 
 CARD_LINES_MAX: Final = 128
 NOTICE_DAYS_MAX: Final = 90
@@ -108,11 +108,24 @@ class UnnamedEntry(Record, frozen=True):
     consumed: Unsigned = 0
 
 
+class CorrectedEntry(Record, frozen=True):
+    """When a sender's late event last changed a member's goods, and if one ever took some away."""
+
+    at_ms: Milliseconds
+    has_taken: bool
+
+
+CORRECTED: Final = Table(
+    "corrected/", CorrectedEntry, terminated("member") + terminated("class") + text("sender")
+)
+"""The lots of each member that other members have changed with late events."""
 UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))
 """The number of packs of each lot that a member gave to patients without naming serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
 """How much of a member's stock of each lot is blocked by quality holds on items or containers."""
-CARD: Final = Table("card/", CardEntry, terminated("member") + text("class"))
+CARD: Final = MeteredTable(
+    "card/", CardEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
+)
 """Each member's latest movements and counts of a lot without serial numbers."""
 NOTICE: Final = Table(
     "notice/", NoticeEntry, terminated("class") + terminated("kind") + text("member")

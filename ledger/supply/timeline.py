@@ -77,6 +77,19 @@ class Timeline:
             containers.append(item)
         return None, containers
 
+    def is_observed(self, item: str, at_ms: int) -> bool:
+        """Returns True if `item` was, or may have been, observed after `at_ms`."""
+        entry = ITEM.get(self._state, item)
+        if entry is None or entry.dated_ms <= at_ms:
+            return False
+        numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX)
+        events = filter(None, (EVENT.get(self._state, each) for each in numbers))
+        # A flood of events must not push an observation out of sight.
+        return len(numbers) == LOOK_BACK_MAX or any(
+            is_effective(it) and time_of(it) > at_ms and rule_of(it).effect == "observe"
+            for it in events
+        )
+
     def emptyings(self, container: str) -> list[Move]:
         """Returns the moves that took everything out of `container`, oldest first."""
         if container not in self._emptyings:

@@ -43,6 +43,7 @@ from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
+from ledger.supply.events.relocating import note_corrections
 from ledger.supply.events.steps import is_count, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
@@ -110,6 +111,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     is_given = rule.who == "dispenser" and rule.effect == "finish"
     if action.despite_hold and not (is_given and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
+    note_corrections(context)
     _record(context, reversed_event)
 
 

@@ -63,6 +63,8 @@ from ledger.supply.timeline import Timeline
 
 FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
+_SCAN_COST: Final = 16
+"""The work of updating an outer container (`ledger.supply.events.metering`)."""
 PACKING: Final = ("pack", "unpack", "attach", "detach")
 EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
@@ -79,6 +81,7 @@ class EventContext:
         "before",
         "borrowed",
         "cards",
+        "corrected",
         "excursion",
         "foreign_prefixes",
         "guard",
@@ -117,6 +120,8 @@ class EventContext:
         """Whether the event was put before later ones (`ledger.supply.events.late`)."""
         self.borrowed: str | None = None
         """The container that a late event fills or empties, if it has moved on since."""
+        self.corrected: dict[str, Tally] = {}
+        """What each member gains or loses because the event is late."""
         self.passed: list[str] = []
         """The items that a late event does not move, because they have later events."""
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
@@ -289,10 +294,17 @@ class EventContext:
         if item not in self._named:
             REMARK.put(self.state, self.number, item, entry=RemarkEntry("unnamed"))
         elif entry.packed is not None and self.rule.effect in {"receive", "accept", "observe"}:
-            around = self.container(entry.packed.container)
-            if around.scanned_ms < self.at_ms:
-                scanned = replace(around, scanned_ms=self.at_ms)
-                CONTAINER.put(self.state, entry.packed.container, entry=scanned)
+            self._note_scan(entry.packed.container)
+
+    def _note_scan(self, container: str) -> None:
+        """Notes in a container, and in those around it, that something inside was seen."""
+        around = self.container(container)
+        if around.scanned_ms < self.at_ms:
+            CONTAINER.put(self.state, container, entry=replace(around, scanned_ms=self.at_ms))
+            if packed := self.known(container).packed:
+                assert self.state.meter is not None, "only events scan goods"
+                self.state.meter.spend(_SCAN_COST)
+                self._note_scan(packed.container)
 
     def container(self, item: str) -> ContainerEntry:
         return CONTAINER.get(self.state, item) or EMPTY

@@ -262,6 +262,8 @@ class Late:
     def _take_back(self, item: str) -> None:
         context, found = self._context, custody(self._context, item)
         self._check_unseen(item)
+        if found.custodian != self._member and self._timeline.is_observed(item, context.at_ms):
+            raise overtaken()
         self._take_out(item, self._member)
         context.write(item, context.known(item))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))

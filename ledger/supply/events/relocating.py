@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import EXPORT, ITEM, Content, DispensingEntry, Packed
+from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import Status
 from ledger.supply.blocked import count_blocked
 from ledger.supply.events.event_context import EventContext
@@ -66,6 +67,17 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
         count_inside(context, around, [(item, entry)], 1)
 
 
+def note_corrections(context: EventContext) -> None:
+    """Records which lots of other members the event has changed, so that they get an alert."""
+    for member, goods in context.corrected.items():
+        for lot, change in (*goods.pieces.items(), *goods.amounts.items()):
+            if change and member != context.organization:
+                key = member, lot, context.organization
+                old = CORRECTED.get(context.state, *key)
+                has_taken = change < 0 or (old is not None and old.has_taken)
+                CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, has_taken))
+
+
 def _location(context: EventContext, place: Place) -> str:
     if place.shipment is None:
         return location_of(place.custodian, place.status)
@@ -84,8 +96,10 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None
             raise overtaken()
         return tally.contents()
 
+    context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)
     if place.shipment is not None:
         it = read_shipment(state, place.shipment)
+        context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
         write_shipment(state, place.shipment, replace(it, items=it.items + sign))
     if place.export is not None:

@@ -32,6 +32,7 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
+from ledger.schema.stock import CORRECTED
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
@@ -48,6 +49,7 @@ ENTRIES_READ_MAX: Final = 16_000
 OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
 DETAILS_MAX: Final = 16
+CORRECTED_MS: Final = 30 * DAY_MS
 
 SupplyAlertKind = Literal[
     "recall.held",
@@ -85,8 +87,8 @@ SupplyAlertKind = Literal[
   shipped out of the consortium
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
   the members that took the goods in first, and the first item or lot in conflict.
-- `shipment.corrected`: in the last 30 days, a sender's late event said that some of the member's
-  goods had never been in their container
+- `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
+  much of a lot the member has, expects, or has exported or destroyed
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -336,6 +338,14 @@ def _claims(view: View, after: bytes) -> Found:
         yield key, (alert,) if is_involved else ()
 
 
+def _corrections(view: View, after: bytes) -> Found:
+    prefix = CORRECTED.prefix_for(view.member)
+    for key, raw in view.state.scan(prefix, after):
+        lot, sender = key[len(prefix) :].decode("ascii").split("\0")
+        alert = SupplyAlert("shipment.corrected", lot, CORRECTED.decode(raw).at_ms, (sender,))
+        yield key, (alert,) if view.at_ms < alert.since_ms + CORRECTED_MS else ()
+
+
 def _has(view: View, subject: str) -> bool:
     """Returns True if `view.member` has the item `subject`, or any goods of that lot or product."""
     if not is_class(subject):
@@ -364,6 +374,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _excursions,
     _quarantines,
     _claims,
+    _corrections,
     _expired,
     _verifications,
     _incoming,

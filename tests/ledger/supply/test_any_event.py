@@ -6,7 +6,7 @@ from typing import Any, get_args
 import pytest
 
 from ledger.schema.goods import CONTAINER, HELD_SUSPECT, SupplyCapture
-from ledger.schema.stock import CARD
+from ledger.schema.stock import CARD, CORRECTED
 from ledger.schema.supply_fields import Status
 from ledger.state import DecodedState, Meter, Overlay
 from ledger.supply.amounts import millionths
@@ -109,6 +109,24 @@ def check_totals(chain: SupplyHarness) -> None:
     assert Counter({number: it.items for number, it in sent}) == moving
 
 
+def parties(chain: SupplyHarness, item: str) -> set[str]:
+    found = chain.custody(item)
+    sent = None if found.shipment is None else items.shipment(chain.state, found.shipment)
+    return {found.custodian, sent.receiver if sent else found.custodian}
+
+
+def capture(chain: SupplyHarness, who: str, event: SupplyCapture) -> bool:
+    """Captures an event, and checks that it takes no pack from another member unnoticed."""
+    before = {each: parties(chain, each) for each in PACKS}
+    is_accepted = chain.capture(who, event).ok
+    for item, had in before.items():
+        for member in () if who in had else had - parties(chain, item):
+            told = CORRECTED.get(DecodedState(chain.state), member, lot(), who)
+            assert told is not None
+            assert told.at_ms == chain.timestamp_ms
+    return is_accepted
+
+
 def test_random_events_are_accepted_or_rejected() -> None:
     outcomes = Counter[bool]()
     for _ in range(campaign.rounds(6)):
@@ -119,7 +137,7 @@ def test_random_events_are_accepted_or_rejected() -> None:
         assert chain.commission("manufacturer", *BOXES, lot=None).ok
         for _ in range(100):
             who, event = any_event(chain)
-            is_accepted = chain.capture(who, event).ok
+            is_accepted = capture(chain, who, event)
             outcomes[is_accepted] += 1
             if is_accepted:
                 accepted.append((who, event))

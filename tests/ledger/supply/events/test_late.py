@@ -9,6 +9,7 @@ from chain.block import OK
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
 from ledger.supply.events.late import LATE_MS
 from ledger.supply.queries import items
+from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
 
@@ -146,3 +147,41 @@ def test_a_tote_that_came_back_is_emptied_and_filled_by_one_event(chain: SupplyH
     text = "M shipping case outside, M packing case c, M shipping c P, M shipping case H"
     *first, late, last = begin(chain, text)
     assert all(chain.capture(*each).ok for each in (*first, last, late))
+
+
+@pytest.mark.parametrize("scan", ["H receiving a", "H stocking a", "H stocking case"])
+@pytest.mark.parametrize("lie", ["unpacking pallet", "unpacking pallet case", "shipping case P"])
+def test_a_scan_protects_a_case_on_a_pallet(chain: SupplyHarness, lie: str, scan: str) -> None:
+    text = f"M packing pallet case, M {lie}, M shipping pallet H, H receiving pallet, {scan}"
+    packing, late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (packing, *rest))
+    chain.capture(*late)
+    assert chain.custody(pack("a")).custodian == "hospital"
+
+
+@pytest.mark.parametrize(
+    "lie", ["shipping a P", "destroying a", "unpacking case", "unpacking case 2", "packing case c"]
+)
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("M shipping case H", "H"),
+        ("M shipping case H, H receiving case", "H"),
+        ("M shipping case H, H destroying case", "H"),
+        ("M shipping case W, W shipping case H", "WH"),
+        ("M shipping case W, W shipping case outside", "W"),
+        ("M packing pallet case", ""),
+    ],
+)
+def test_a_correction_alerts_those_whose_goods_it_changes(
+    chain: SupplyHarness, lie: str, text: str, told: str
+) -> None:
+    late, *rest = begin(chain, f"M {lie}, {text}")
+    assert all(chain.capture(*each).ok for each in (*rest, late))
+    for wait_ms, members in ((0, told), (CORRECTED_MS, "")):
+        assert [
+            (letter, it.subject, it.details)
+            for letter, member in MEMBERS.items()
+            for it in alerts(chain.state, member, chain.timestamp_ms + wait_ms, 9).alerts
+            if it.kind == "shipment.corrected"
+        ] == [(each, lot(), ("manufacturer",)) for each in members]
