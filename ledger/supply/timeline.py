@@ -1,5 +1,6 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
@@ -79,15 +80,18 @@ class Timeline:
 
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
+        return self.has_later(item, at_ms, lambda it: rule_of(it).effect == "observe")
+
+    def has_later(self, item: str, at_ms: int, matches: Callable[[EventEntry], bool]) -> bool:
+        """Returns True if `item` has, or may have, an event after `at_ms` that `matches`."""
         entry = ITEM.get(self._state, item)
         if entry is None or entry.dated_ms <= at_ms:
             return False
         numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX)
         events = filter(None, (EVENT.get(self._state, each) for each in numbers))
-        # A flood of events must not push an observation out of sight.
+        # A flood of events must not push that event out of sight.
         return len(numbers) == LOOK_BACK_MAX or any(
-            is_effective(it) and time_of(it) > at_ms and rule_of(it).effect == "observe"
-            for it in events
+            is_effective(it) and time_of(it) > at_ms and matches(it) for it in events
         )
 
     def emptyings(self, container: str) -> list[Move]:

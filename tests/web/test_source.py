@@ -13,7 +13,7 @@ from client.models.supply import FindingCode, ScannerFault, StepCode
 from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
 from ledger.supply.queries.alerts import SupplyAlertKind
-from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED
+from ledger.supply.queries.evidence import DISPUTED, EVIDENCE, UNANNOUNCED
 from ledger.supply.queries.recalled import Place
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
@@ -86,7 +86,7 @@ GROUPS: dict[str, Iterable[str]] = {
     "network.effects": SUBJECTS,
     "network.reasons": [f"{code}.{part}" for code in CODES for part in ("cause", "fix")],
     "network.warnings": WARNING_CODES,
-    "network.alerts": [kind for kind, _ in EVIDENCE.values() if kind != UNANNOUNCED],
+    "network.alerts": [DISPUTED, *(kind for kind, _ in EVIDENCE.values() if kind != UNANNOUNCED)],
     "network.alerts.goods": [each.replace(".", "_") for each in get_args(SupplyAlertKind)],
 }
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
     HELD_EXCURSION,
@@ -17,6 +18,7 @@ from ledger.schema.goods import (
     ItemEntry,
 )
 from ledger.schema.quality import EXCURSION
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import Custody, custody_of
 from ledger.supply.events.event_context import EventContext, is_empty
@@ -94,19 +96,25 @@ def count_inside(
 ) -> None:
     """Adds `items` to the totals of the container `around` and of all containers that enclose it,
     or subtracts them if `sign` is -1."""
-    tally, held = Tally(), 0
+    tally, held, levels = Tally(), 0, 0
     for item, entry in items:
         context.tally(item, entry, tally)
         held += bool(entry.holds) + (context.container(item).held if entry.contains else 0)
+        if entry.contains:
+            levels = max(levels, context.container(item).levels)
     moved, blocked = tally.contents(), tuple(tally.blocked)
     for name in (around.item, *around.containers):
         container = context.container(name)
+        levels = max(container.levels, levels + 1) if sign > 0 and items else container.levels
+        if levels > NESTED_LEVELS_MAX:
+            raise Rejected("supply.too_deep", "items")
         left, left_blocked = Tally(container.contents), Tally(container.blocked)
         left.add(moved, sign)
         left_blocked.add(blocked, sign)
         counted = replace(
             container,
             children=container.children + (sign * len(items) if name == around.item else 0),
+            levels=levels,
             held=container.held + sign * held,
             contents=left.contents(),
             blocked=left_blocked.contents(),

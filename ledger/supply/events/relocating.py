@@ -8,10 +8,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EXPORT, ITEM, Content, DispensingEntry, Packed
+from ledger.schema.goods import EXPORT, HELD_BY_CUSTODIAN, ITEM, Content, DispensingEntry, Packed
 from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import Status
 from ledger.supply.blocked import count_blocked
+from ledger.supply.custody import class_holds
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import count_inside, custody
 from ledger.supply.events.shipping import read_shipment, write_shipment
@@ -68,9 +69,15 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
 
 
 def note_corrections(context: EventContext) -> None:
-    """Records which lots of other members the event has changed, so that they get an alert."""
+    """Records which lots of other members the event has changed, so that they get an alert.
+    Rejects the event if it has taken goods out of a member's quarantined stock."""
     for member, goods in context.corrected.items():
         for lot, change in (*goods.pieces.items(), *goods.amounts.items()):
+            if (
+                change < 0
+                and class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
+            ):
+                raise overtaken()
             if change and member != context.organization:
                 key = member, lot, context.organization
                 old = CORRECTED.get(context.state, *key)
@@ -96,7 +103,9 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None
             raise overtaken()
         return tally.contents()
 
-    context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)
+    # Goods that the event's own member has sent away are no longer part of its stock.
+    if place.custodian != context.organization or not (place.shipment or place.export):
+        context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)
     if place.shipment is not None:
         it = read_shipment(state, place.shipment)
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)

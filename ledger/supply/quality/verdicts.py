@@ -21,7 +21,7 @@ from ledger.supply.events.steps import is_export
 from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term
+from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose
 from ledger.supply.quality.roles import classes_in, may_hold
@@ -119,6 +119,10 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
             continue
         if is_held and found.shipment is not None:
             continue  # Neither side of a shipment may lift what the other has reported.
+        if is_held and context.timeline.has_later(
+            item, context.at_ms, lambda it: verdict_of(it) == "hold"
+        ):
+            continue  # The release is late, and says nothing about what was found after it.
         if lots and not any(each in lots for each in classes_in(context.state, item, found.entry)):
             continue
         context.touch_containers(found.containers)

@@ -21,6 +21,7 @@ from ledger.schema.quality import (
     SUSPECT_HOLD,
     SUSPICION,
 )
+from ledger.schema.stock import CORRECTED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import class_holds, custody_of, origin_at
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
@@ -36,6 +37,7 @@ _WRONG_PARTY: Final = "rejected.wrong_party"
 UNANNOUNCED: Final = "shipment.unannounced"
 """The kind of alert raised when a member tries to receive goods that no shipping event lists. It
 goes to that member and the custodian, and is not treated as a sign of fraud."""
+DISPUTED: Final = "rejected.disputed"
 _COUNTERFEIT: Final = "rejected.counterfeit"
 
 EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(
@@ -108,6 +110,26 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     is_local = result.code == "supply.unknown_item" and any(it[0].isalpha() for it in subjects)
     if rule_of(action).effect in effects and not (is_return or is_local):
         yield Attempt(kind, subjects)
+
+
+def attempts_of(
+    state: DecodedState, member: str, actions: Mapping[int, Action], result: Result
+) -> Iterator[Attempt]:
+    """Yields the attempts to publish for a transaction of `member`. If it lacks goods of a lot that
+    another member's late event took from it, either may be lying, so the kind blames neither."""
+    for each in evidence_in(actions, result):
+        may_be_taken = result.code in EARLY and each.kind != UNANNOUNCED
+        is_disputed = may_be_taken and any(_was_taken(state, member, it) for it in each.subjects)
+        yield each._replace(kind=DISPUTED) if is_disputed else each
+
+
+def _was_taken(state: DecodedState, member: str, name: str) -> bool:
+    found = custody_of(state, name)
+    return any(
+        entry.has_taken
+        for lot in (classes_in(state, name, found.entry) if found else (name,))
+        for _, entry in Overlay(state).scan(CORRECTED.prefix_for(member, lot), CORRECTED)
+    )
 
 
 def may_predate_hold(

@@ -54,7 +54,7 @@ from ledger.schema.quality import (
 )
 from ledger.state import StateReader, decoded
 from ledger.supply.naming import is_class, is_pack
-from ledger.supply.queries.evidence import evidence_in
+from ledger.supply.queries.evidence import attempts_of
 from ledger.supply.queries.quality import excursions_of_event, verification
 from ledger.supply.queries.recalled import covered
 from node.containment import in_short, is_local
@@ -193,14 +193,13 @@ def _goods_alerts(
     assert sender is not None, "a committed transaction's sender is unknown"
     actions = {index: decode_action(body.actions[index], f"actions[{index}]") for index in indexes}
     member = sender.organization
-    details = _effects_of(actions, member, state) if result.ok else _attempted(actions, result)
+    if result.ok:
+        details = _effects_of(actions, member, state)
+    else:
+        attempts = attempts_of(decoded(state), member, actions, result)
+        details = (_Details(each.kind, None, each.subjects) for each in attempts)
     for each in details:
         yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
-
-
-def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Details]:
-    for attempt in evidence_in(actions, result):
-        yield _Details(attempt.kind, None, attempt.subjects)
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:

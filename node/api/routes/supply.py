@@ -51,7 +51,7 @@ from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.daily_use import Recent
-from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, evidence_in
+from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, attempts_of
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
@@ -555,7 +555,7 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
             if kind_of(encoded) is SupplyCapture
         }
         position = (ids[index], height, index, block.header.timestamp_ms)
-        for it in evidence_in(captures, result):
+        for it in attempts_of(decoded(state), sender.organization, captures, result):
             rejection = (it.kind, result.code, result.field, it.subjects)
             yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
 

@@ -39,7 +39,7 @@ def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:  # noqa: C901
     who, at_ms = rng.choice(MEMBERS), chain.timestamp_ms
     if rng.random() < 0.5:
         at_ms = rng.choice((*[rng.randint(START_MS, at_ms)] * 9, START_MS, at_ms + 60_000))
-    fields["event_time_ms"] = at_ms
+    fields |= {"event_time_ms": at_ms, "may_wait": rng.random() < 0.2}
     choice, parent = rng.random(), rng.choice(BOXES * 3 + PACKS)
     if listed and rng.random() < 0.8:
         move, around = Timeline(DecodedState(chain.state)).locate(listed[0], at_ms)
@@ -62,7 +62,7 @@ def any_event(chain: SupplyHarness) -> tuple[str, SupplyCapture]:  # noqa: C901
     if "shipping" in step:
         fields["receiver"] = rng.choice((*MEMBERS * 3, None))
     if step in {"dispensing", "administering"}:
-        fields["tag"] = TAG
+        fields |= {"tag": TAG, "despite_hold": rng.random() < 0.1}
     if choice < 0.55:
         return who, chain.event("aggregation", "OBSERVE", step, listed, parent=parent, **fields)
     return who, chain.event("object", "OBSERVE", step, listed, **fields)

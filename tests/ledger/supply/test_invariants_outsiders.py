@@ -4,15 +4,18 @@ from collections import Counter
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.schema.goods import LOT, STOCKED, ClaimDecide, SupplyCapture
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.amounts import millionths
+from ledger.supply.cards import card_of
 from ledger.supply.custody import Custody, custody_of
 from ledger.supply.events.facts import facts_of
 from ledger.supply.queries import items
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
+from tests.ledger.harness import START_MS
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support import campaign
@@ -45,6 +48,7 @@ STEPS: dict[str, tuple[Any, Any, str, dict[str, Any]]] = {
         {"disposition": "returned", "conditions": ("mismatch_quantity",)},
     ),
     "loss": ("object", "DELETE", "decommissioning", {"disposition": "unknown"}),
+    "count": ("object", "OBSERVE", "stock_taking", {"disposition": "completeness_verified"}),
     "dispensing": ("object", "OBSERVE", "dispensing", {"tag": TAG}),
 }
 Goods = Counter[tuple[str, str, str | None, str]]
@@ -71,6 +75,11 @@ def existing(chain: SupplyHarness) -> dict[str, Custody]:
     return {each.item: each for each in found if each and each.status != "undone"}
 
 
+def surplus(chain: SupplyHarness, *lots: str) -> int:
+    """Returns the amount for which there are only the members' own counts."""
+    return sum(card_of(decoded(chain.state), who, it).unverified for who in MEMBERS for it in lots)
+
+
 def counted(chain: SupplyHarness, packs: dict[str, Custody]) -> Goods:
     """Returns the unserialized amounts. Asserts that each pack is counted once, where it is, and
     that the amounts add up to those of their lots."""
@@ -82,6 +91,7 @@ def counted(chain: SupplyHarness, packs: dict[str, Custody]) -> Goods:
             amounts[key] += millionths(it.amount) if it.amount else 0
         entry = LOT.get(decoded(chain.state), name)
         made = millionths(entry.amount) if entry and entry.amount else 0
+        made += surplus(chain, name)
         assert sum(count for key, count in amounts.items() if key[0] == name) == made
     for each in packs.values():
         active = IN_HAND if each.shipment is None else IN_TRANSIT
@@ -97,9 +107,10 @@ def counted(chain: SupplyHarness, packs: dict[str, Custody]) -> Goods:
 
 def play(accepted: Counter[str]) -> None:  # noqa: C901
     chain, past = SupplyHarness(), list[tuple[str, SupplyCapture]]()
-    packs, amounts = dict[str, Custody](), Goods()
+    packs, amounts, made = dict[str, Custody](), Goods(), 0
     for _ in range(300):
-        who, name = rng.choice(MEMBERS), rng.choice([*STEPS, "intake", "export", "correction"])
+        who = rng.choice(MEMBERS)
+        name = rng.choice([*STEPS, "intake", "export", "packing", "packing", "correction"])
         if name == "correction" and past:
             who, event = rng.choice(past[-3:])
             result = chain.declare(who, event)
@@ -113,8 +124,9 @@ def play(accepted: Counter[str]) -> None:  # noqa: C901
         accepted[name] += 1
         before, amounts_before, packs = packs, amounts, existing(chain)
         amounts = counted(chain, packs)
+        made_before, made = made, amounts.total() - surplus(chain, *LOTS)
         if event.step != "commissioning":
-            assert (packs.keys(), amounts.total()) == (before.keys(), amounts_before.total())
+            assert (packs.keys(), made) == (before.keys(), made_before)
 
         for key, count in amounts_before.items():
             if who not in key and not (name == "intake" and key[3] == "exported"):
@@ -143,13 +155,15 @@ def test_goods_are_conserved_and_nobody_takes_those_of_another_member() -> None:
     assert (+accepted).keys() == {*STEPS, "correction"}
 
 
-def test_upheld_claims_keep_every_count_right() -> None:
+def test_upheld_claims_and_late_events_keep_every_count_right() -> None:
     settled = 0
     for _ in range(campaign.rounds(3)):
         chain = SupplyHarness()
         for _ in range(300):
             who, name = rng.choice(MEMBERS), rng.choice([*STEPS, "intake", "packing"])
             event = random_event(chain, who, name)
+            if rng.random() < 0.4:
+                event = replace(event, event_time_ms=rng.randint(START_MS, chain.timestamp_ms))
             if not chain.capture(who, event).ok:
                 continue
             if chain.submit("regulator-admin", ClaimDecide(who, facts_of(event), True)).ok:

@@ -4,9 +4,12 @@ from collections.abc import Sequence
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import SupplyCapture
+from ledger.schema.stock import CARD, CARD_LINES_MAX, CardLine
+from ledger.state import Overlay
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, quantities
 from tests.ledger.supply.large_goods import loading, long_lots
 from tests.ledger.supply.quality_harness import quarantine
@@ -71,3 +74,15 @@ def test_the_fullest_pallet_moves_only_in_heavy_events(chain: SupplyHarness) -> 
     assert chain.capture("manufacturer", mistake) == chain.declare("manufacturer", mistake) == OK
     assert chain.capture("manufacturer", ship([PALLET])) == OK
     assert chain.receive("hospital", *totes, heavy=True) == OK
+
+
+def test_long_stock_cards_make_an_event_heavy(chain: SupplyHarness) -> None:
+    totes, lines = totes_of(chain, 3), tuple(map(CardLine, range(1, CARD_LINES_MAX)))
+
+    def lengthen(state: Overlay) -> None:
+        for key, card in CARD.scan(chain.state):
+            state.write(CARD.prefix + key, CARD, replace(card, lines=(*lines[1:], *card.lines)))
+
+    chain.change(lengthen)
+    assert chain.ship("manufacturer", "hospital", *totes).code == "supply.heavy_event"
+    assert chain.ship("manufacturer", "hospital", *totes, heavy=True) == OK

@@ -60,6 +60,8 @@ class History:
         self.given: list[str] = []
         """The packs that were scanned when they went into a patient."""
         self.holders: defaultdict[str, set[str]] = defaultdict(set)
+        self.had_ms: dict[str, int] = {}
+        """The time just after the wholesaler last got each item."""
         self._parent: dict[str, str] = {}
         self._bulk: Counter[tuple[str, str]] = Counter()
         self._ward: list[tuple[list[str], Amounts]] = []
@@ -86,6 +88,17 @@ class History:
             earlier = 0 if WHOLESALER in self.holders[pack] else rng.randrange(len(self.reports))
             at_ms = self.now - 1_000 * earlier + 1 + len(found)
             found[pack] = Report(WHOLESALER, events.shipping(WHOLESALER, [pack], HOSPITAL, at_ms))
+        return found
+
+    def second_sales(self) -> dict[str, Report]:
+        """Returns, by pack, the sale of a copy by a dishonest wholesaler that has passed the pack
+        on to another member. The sale is backdated to when the wholesaler had the pack."""
+        found = {}
+        for pack, at_ms in self.had_ms.items():
+            holder = HOSPITAL if pack in self.given else self.place.get(pack, WHOLESALER)
+            if pack in self.lot_of and holder != WHOLESALER:
+                buyer = MANUFACTURER if holder == HOSPITAL else HOSPITAL
+                found[pack] = Report(WHOLESALER, events.shipping(WHOLESALER, [pack], buyer, at_ms))
         return found
 
     def _make(self) -> None:
@@ -275,6 +288,8 @@ class History:
         for each in self._with_contents(items):
             self.place[each] = member
             self.holders[each].add(member)
+            if member == WHOLESALER:
+                self.had_ms[each] = self.now - 500
         self._bulk.update({(member, lot): amount for lot, amount in amounts.items()})
 
     def _remove(self, items: list[str]) -> None:

@@ -250,3 +250,12 @@ async def test_a_late_unpacking_alerts_the_member_that_loses_the_pack(market: Ma
     await market.a.captured(unpacking | {"childEPCs": [names.link(PACKS[0])]})
     page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
     assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("shipment.corrected", LOT)]
+
+    # The sender lied, and the pack was in the case.
+    given = document(events.dispensing("hospital-b", PACKS[:1], AT_MS))
+    reply = await market.b.post("/events", given, headers={"Medlock-Patient": "ann"})
+    assert problem(reply)["recorded"]
+    page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
+    assert [it["kind"] for it in page["attempts"]] == ["rejected.disputed"]
+    rows = await market.patients(await market.recall(LOT), ["ann"])
+    assert [it["patient"] for it in rows] == ["ann"]

@@ -207,3 +207,27 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
     await market.pass_grace_period()
     assert await attempts(market) == {(WHOLESALER, pack) for pack in frauds}
     await check_reality(market, history)
+
+
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+async def test_a_former_holder_cannot_backdate_a_sale_unnoticed(
+    market: Market, number: int
+) -> None:
+    while not (history := History(number, STEPS)).second_sales():
+        pass
+    for product in history.products:
+        await market.register(product)
+    await arrive(market, history.reports)
+    for pack, sale in history.second_sales().items():
+        reply = await send(market, sale)
+        if reply.status != 201:
+            is_accused = (WHOLESALER, pack) in await attempts(market)
+            assert is_accused or problem(reply)["code"] == "supply.overtaken"
+        elif market.item(pack).shipment is not None:
+            assert pack not in history.given
+            page = await read(market, history.place[pack], "supply/alerts")
+            told = [(it["kind"], it["subject"], *it["details"]) for it in page["alerts"]]
+            assert ("shipment.corrected", history.lot_of[pack], WHOLESALER) in told
+    for lot in history.lots:
+        listed, _ = await found_by(market, await market.recall(lot), history)
+        assert history.reached[lot] <= listed, lot

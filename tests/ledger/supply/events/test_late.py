@@ -12,6 +12,7 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.quality_harness import quarantine
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
 ITEMS = {**{it: pack(it) for it in "abc"}, "case": "urn:case", "pallet": "urn:pallet"}
@@ -31,7 +32,7 @@ def begin(chain: SupplyHarness, text: str) -> Story:
             "event_time_ms": at_ms + index,
             "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
             "receiver": MEMBERS.get(words[-1]),
-            "disposition": next((it for it in words if it.endswith("ed")), None),
+            "disposition": next((it for it in words if it.endswith(("ed", "ant"))), None),
             "tag": TAG if step in {"dispensing", "administering"} else None,
         }
         if step.endswith("packing"):
@@ -185,3 +186,31 @@ def test_a_correction_alerts_those_whose_goods_it_changes(
             for it in alerts(chain.state, member, chain.timestamp_ms + wait_ms, 9).alerts
             if it.kind == "shipment.corrected"
         ] == [(each, lot(), ("manufacturer",)) for each in members]
+
+
+@pytest.mark.parametrize(
+    ("text", "member"),
+    [
+        ("W unpacking case a, W shipping case H, H receiving case", "hospital"),
+        ("W unpacking case 2, W shipping case H", "hospital"),
+        ("W packing case c, W shipping case H", "wholesaler"),
+        ("W packing case 2, W shipping case outside", "wholesaler"),
+    ],
+)
+def test_backdating_takes_nothing_out_of_quarantine(
+    chain: SupplyHarness, text: str, member: str
+) -> None:
+    story = begin(chain, f"M shipping case c 2 W, W receiving case c 2, {text}")
+    late = story.pop(2)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.submit(f"{member}-admin", quarantine(lot())) == OK
+    assert chain.capture(*late).code == "supply.overtaken"
+
+
+def test_a_late_release_does_not_lift_a_later_hold(chain: SupplyHarness) -> None:
+    text = "M inspecting c conformant, M inspecting c damaged, M storing c conformant, M storing c"
+    early, damage, release, last = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (damage, last, early))
+    assert chain.custody(pack("c")).holds
+    assert chain.capture(*release) == OK
+    assert not chain.custody(pack("c")).holds

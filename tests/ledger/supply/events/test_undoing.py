@@ -1,11 +1,13 @@
 """Error declarations restore the previous state, and both events stay in the history."""
 
+from itertools import pairwise
+
 import pytest
 from msgspec.structs import replace
 
 from chain.block import OK, Result
 from chain.types import DAY_MS
-from ledger.schema.supply_fields import RECEIPTS_MAX, LotFacts
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, RECEIPTS_MAX, LotFacts
 from ledger.supply.queries import items
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
@@ -316,3 +318,17 @@ def test_attaching_and_detaching_are_reversible(made: SupplyHarness) -> None:
         made.attach("manufacturer", PACKS[2], "manufacturer-logger").code
         == "supply.device_attached"
     )
+
+
+def test_a_reversal_cannot_hide_how_deeply_goods_are_nested(chain: SupplyHarness) -> None:
+    boxes = [f"urn:box:{number}" for number in range(NESTED_LEVELS_MAX + 2)]
+    assert chain.commission("manufacturer", *boxes, lot=None).ok
+    for inner, outer in pairwise(boxes[:-3]):
+        assert chain.pack("manufacturer", outer, inner).ok
+    deep, case, pallet, truck = boxes[-4:]
+    assert chain.pack("manufacturer", case, deep).ok
+    assert chain.pack("manufacturer", pallet, case).ok
+    mistake = chain.event("aggregation", "ADD", "packing", [deep], parent=pallet)
+    assert chain.capture("manufacturer", mistake).ok
+    assert chain.declare("manufacturer", mistake).ok
+    assert chain.pack("manufacturer", truck, pallet).code == "supply.too_deep"
