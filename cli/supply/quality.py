@@ -261,7 +261,7 @@ async def show(session: Session, recall: bytes) -> None:
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
     if entry["lifted"] and entry["unreleased"]:
-        text += f"\nsome packs are still blocked: medlock supply recall close {found['id']} --lift"
+        text += f"\nsome goods are still blocked: medlock supply recall close {found['id']} --lift"
     if entry["ahead"] is not None and not entry["lifted"]:
         text += (
             "\nthe recall has not reached all lots made from these goods, so some may be usable"

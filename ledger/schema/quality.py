@@ -180,8 +180,8 @@ class RecallEntry(Record, frozen=True):
     products so far. `ahead` is where the search for lots made from them resumes (None if done).
 
     `scope` has only the names in the first action, and `named` counts those in all actions.
-    `outcomes` says whether derived lots are included. The packs that the recall still holds are
-    among the first `unreleased` entries of its list.
+    `outcomes` says whether derived lots are included. The packs and overflow marks that lifting
+    must still release are among the first `unreleased` entries of its list.
     """
 
     organization: MemberId
@@ -202,6 +202,15 @@ class PackRecalls(Record, frozen=True):
     """The recalls that name a pack by its serial number."""
 
     recalls: Recalls
+
+
+class OverflowEntry(Record, frozen=True):
+    """A mark in a ring of `ledger.supply.overflow`, with the recalls before and after it. None
+    stands for the head of the ring, which has no mark."""
+
+    mark: Recalled | None
+    previous: SupplyId | None
+    next: SupplyId | None
 
 
 class CoveredEntry(Record, frozen=True):
@@ -293,7 +302,7 @@ RECALL_COVERED: Final = Table(
 """The packs, lots and products that a recall covers, in the order in which it reached them."""
 RECALLED_PACK: Final = Table("recalled-pack/", PackRecalls, text("item"))
 """Packs that are recalled by serial number."""
-RECALL_OVERFLOW: Final = Table("recall-overflow/", Recalled, binary("recall") + text("class"))
+RECALL_OVERFLOW: Final = Table("recall-overflow/", OverflowEntry, binary("hash"))
 """The marks for which a lot that a recall reached indirectly had no room."""
 ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")

@@ -38,6 +38,7 @@ from ledger.schema.goods import (
 from ledger.schema.quality import QUARANTINE, RECALL
 from ledger.schema.supply_fields import Hold, Status
 from ledger.state import EntryReader
+from ledger.supply.overflow import Overflow
 
 _BITS: Final[tuple[tuple[int, Hold], ...]] = (
     (HELD_SUSPECT, "suspect"),
@@ -235,16 +236,34 @@ def class_holds(
     """
     lot, product = lot_for(state, item_class, member, origin), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
-    recalls = (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
+    recalls = () if lot is None else blocking_recalls(state, item_class, lot, origin)
+    if product is not None and product.recalls:
+        recalls += blocking_recalls(state, f"01/{gtin_of(item_class)}", product, origin)
     bits = (0 if lot is None else lot.holds) | (0 if product is None else product.holds)
-    recalls = tuple([each for each in recalls if is_held_by(each, origin)])
     if bits & HELD_BY_CUSTODIAN:
         # On a lot or product, this flag only says that some member has quarantined its own stock.
         owner = organization_owner(member)
         subjects = (item_class, f"01/{gtin_of(item_class)}")
         if not any(QUARANTINE.get(state, each, owner) for each in subjects):
             bits &= ~HELD_BY_CUSTODIAN
-    return ClassHolds(expires_ms, active_recalls(state, recalls), bits)
+    return ClassHolds(expires_ms, recalls, bits)
+
+
+def blocking_recalls(
+    state: EntryReader, name: str, entry: LotEntry | ProductEntry, origin: Origin
+) -> tuple[Recalled, ...]:
+    """Returns the recalls in the `entry` of the lot or product `name` that block goods of `origin`.
+    If there are none, returns one for which the entry had no room, if any."""
+    if not entry.recalls:
+        return ()
+    if found := active_recalls(state, tuple(it for it in entry.recalls if is_held_by(it, origin))):
+        return found
+    for voucher in (None, *(origin or ())):
+        if mark := next(
+            Overflow(name, isinstance(entry, ProductEntry), voucher).marks(state), None
+        ):
+            return (mark,)
+    return ()
 
 
 def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:

@@ -20,7 +20,6 @@ from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
-    RECALL_OVERFLOW,
     AcknowledgmentEntry,
     Ahead,
     CoveredEntry,
@@ -40,7 +39,8 @@ from ledger.supply.naming import (
     packaging_levels,
 )
 from ledger.supply.outcomes import LINKS_MAX, next_outcome, whole_product
-from ledger.supply.quality.classes import place_recall, recalls_on
+from ledger.supply.overflow import Overflow
+from ledger.supply.quality.classes import RECALLS_PER_MEMBER_MAX, place_recall, recalls_on
 from ledger.supply.quality.holds import lift_hold
 from ledger.supply.quality.roles import (
     decides_for,
@@ -53,7 +53,7 @@ the action continues the search."""
 NAMED_MAX: Final = 9_000
 """The most names in one recall, so that a query can read all of them."""
 RELEASED_MAX: Final = 32
-"""The most packs that one action releases when it lifts a recall."""
+"""The most packs and lots that one action releases when it lifts a recall."""
 
 
 def open_recall(request: Request, action: RecallOpen) -> None:
@@ -124,7 +124,7 @@ def recall_new_lots(request: Request, lots: Iterable[str]) -> None:
         for lot in lots
         for other in packaging_levels(lot)[1:]
         if _shares_recalls(request.state, other, lot)
-        for mark in active_recalls(request.state, recalls_on(request.state, other))
+        for mark in active_recalls(request.state, _passed_on(request.state, other))
         if mark.source is None
     ]
     _spread(request, found)
@@ -133,7 +133,7 @@ def recall_new_lots(request: Request, lots: Iterable[str]) -> None:
 def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]) -> None:
     """Extends the recalls of the packs and lots in `sources` to `lots`, which were made of them."""
     # One source per recall is enough, and all pairs would cost far more than the event's weight.
-    marks = {mark.recall: (mark, it) for it in sources for mark in recalls_on(request.state, it)}
+    marks = {mark.recall: (mark, it) for it in sources for mark in _passed_on(request.state, it)}
     found = (
         (lot, _inherited(mark, source, lot))
         for mark, source in marks.values()
@@ -167,7 +167,10 @@ def _cover(request: Request, name: str, recalled: Recalled) -> bool:
     is_marked = place_recall(request, name, recalled, entry.organization)
     if not is_marked:
         # Any member can link its own lot to many recalled goods, which must not stop a recall.
-        RECALL_OVERFLOW.put(state, recall, name, entry=recalled)
+        Overflow(name, is_product(name) and not recalled.source, recalled.voucher).add(
+            state, recalled
+        )
+        entry = replace(entry, unreleased=entry.covered + 1)
     RECALL_COVERED.put(state, recall, entry.covered, entry=CoveredEntry(name, recalled.source))
     ahead = (entry.ahead or Ahead(entry.covered, "")) if entry.outcomes else None
     RECALL.put(state, recall, entry=replace(entry, covered=entry.covered + 1, ahead=ahead))
@@ -241,8 +244,29 @@ def _links_of(state: Overlay, covered: CoveredEntry) -> str:
 
 
 def _marks(state: Overlay, name: str, recall: bytes) -> list[Recalled]:
-    found = (*recalls_on(state, name), RECALL_OVERFLOW.get(state, recall, name))
-    return [each for each in found if each is not None and each.recall == recall]
+    own = recalls_on(state, name)
+    extra = [each.get(state, recall) for each in _overflows(state, name, recall)] if own else []
+    return [each for each in (*own, *extra) if each is not None and each.recall == recall]
+
+
+def _overflows(state: Overlay, name: str, recall: bytes) -> list[Overflow]:
+    """Returns the places where `recall` may have left a mark for which `name` had no room."""
+    entry = RECALL.get(state, recall)
+    assert entry is not None, "a lot's recall is missing from the state"
+    return [
+        Overflow(name, is_whole, voucher)
+        for is_whole in dict.fromkeys((False, is_product(name)))
+        for voucher in (None, entry.organization)
+    ]
+
+
+def _passed_on(state: Overlay, name: str) -> tuple[Recalled, ...]:
+    """Returns the marks that goods inherit when an event links them to `name`."""
+    own = recalls_on(state, name)
+    if is_pack(name) or not own:
+        return own
+    extra = Overflow(name, is_whole=False, voucher=None).marks(state)
+    return (*own, *islice(extra, RECALLS_PER_MEMBER_MAX))
 
 
 def _is_covered(state: Overlay, name: str, recalled: Recalled) -> bool:
@@ -290,6 +314,8 @@ def close(request: Request, action: RecallClose) -> None:
         covered = RECALL_COVERED.get(state, action.recall, position)
         assert covered is not None, "a recall's list of covered lots has a gap"
         name = covered.item_class
+        for overflow in _overflows(state, name, action.recall):
+            overflow.remove(state, action.recall)
         if is_pack(name) and not active_recalls(state, recalls_on(state, name)):
             lift_hold(state, name, HELD_RECALLED)
 

@@ -39,10 +39,10 @@ from ledger.supply.custody import (
     Custody,
     Origin,
     active_recalls,
+    blocking_recalls,
     custody_of,
     gtin_of,
     holds_on,
-    is_held_by,
     item_of,
     lot_for,
     origin_of,
@@ -149,17 +149,15 @@ def class_reasons(
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
         yield Reason("expired", item_class, since_ms=lot.expires_ms)
     yield from _marked_class(state, item_class, lot.holds, member)
-    yield from _recalled(state, item_class, lot.recalls, origin)
+    yield from _recalled(state, item_class, blocking_recalls(state, item_class, lot, origin))
     if product is not None:
-        yield from _marked_class(state, f"01/{gtin}", product.holds, member)
-        yield from _recalled(state, f"01/{gtin}", product.recalls, origin)
+        name = f"01/{gtin}"
+        yield from _marked_class(state, name, product.holds, member)
+        yield from _recalled(state, name, blocking_recalls(state, name, product, origin))
 
 
-def _recalled(
-    state: DecodedState, subject: str, recalls: tuple[Recalled, ...], origin: Origin
-) -> Iterator[Reason]:
-    recalls = tuple(each for each in recalls if is_held_by(each, origin))
-    for recall, source in [(each.recall, each.source) for each in active_recalls(state, recalls)]:
+def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:
+    for recall, source in [(each.recall, each.source) for each in recalls]:
         entry = RECALL.get(state, recall)
         assert entry is not None, "a lot's recall is missing from the state"
         yield Reason(
@@ -181,7 +179,7 @@ def _marked_class(state: DecodedState, subject: str, holds: int, member: str) ->
 
 def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
     if holds & HELD_RECALLED:
-        named = list(_recalled(state, subject, recalls_on(state, subject), None))
+        named = list(_recalled(state, subject, active_recalls(state, recalls_on(state, subject))))
         yield from named or [Reason("recalled", subject)]
     if holds & HELD_SUSPECT:
         yield _reported(state, subject)

@@ -15,6 +15,8 @@ import { amountOf, amountsText, goodsName, unitName, valueOf, verdictOn } from "
 
 /** The most names in one `recall.open` action. */
 const RECALLED_MAX = 25;
+/** The most packs and lots that one `recall.close` action releases. */
+const RELEASED_MAX = 32;
 
 /**
  * Returns whether the user may open a recall or, if `recall` is given, close it.
@@ -234,9 +236,11 @@ export function Manage({ session, id, recall, reload }) {
   /** @param {{why: string}} values */
   async function close({ why }) {
     const lift = why === "mistake";
-    // One transaction releases a limited number of packs.
-    do await session.submit([{ type: "recall.close", recall: id, lift }]);
-    while (lift && (await session.get(`/v1/recalls/${id}`)).recall.unreleased);
+    const submit = () => session.submit([{ type: "recall.close", recall: id, lift }]);
+    await submit();
+    // Reading a recall reads all of its packs, so it is read only once.
+    const left = lift ? (await session.get(`/v1/recalls/${id}`)).recall.unreleased : 0;
+    for (let released = 0; released < left; released += RELEASED_MAX) await submit();
     await reload();
   }
   const mayContinue = recall.ahead && recall.organization === session.wallet.organization;

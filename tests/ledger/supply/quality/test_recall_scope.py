@@ -1,11 +1,13 @@
 """Recalls of serial numbers and packaging levels, and what recorded transformations add."""
 
+from itertools import permutations
 from typing import Any
 
 import pytest
 
 from chain.types import DAY_MS
 from ledger.schema.goods import EXPORT, SupplyCapture
+from ledger.schema.quality import RECALL_OVERFLOW
 from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
@@ -13,6 +15,7 @@ from ledger.supply.naming import packaging_levels
 from ledger.supply.outcomes import outcomes_of
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings, progress_of
+from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
@@ -219,3 +222,43 @@ def test_an_invented_pack_does_not_block_what_others_made_of_its_lot(chain: Supp
     assert chain.submit("wholesaler-admin", recall(invented)).ok
     assert "recall.held" in kinds(chain)
     assert chain.dispense("hospital", BAG).ok
+
+
+@pytest.mark.parametrize("last", list(permutations((8, 9, 10))))
+def test_derived_goods_are_blocked_until_the_last_of_many_recalls_is_lifted(
+    chain: SupplyHarness, last: tuple[int, ...]
+) -> None:
+    later = "urn:example:bag:2"
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG)).ok
+    assert chain.capture("hospital", mixing(chain, PACKS[3], later)).ok
+    for number in range(11):
+        source = pack(f"x{number}")
+        assert chain.capture("hospital", mixing(chain, source, BAG, binding=False)).ok
+        assert chain.submit(MAKER, recall(source, name=str(number))).ok
+    assert chain.capture("hospital", mixing(chain, BAG, later, binding=False)).ok
+    for number in (*range(8), *last):
+        for bag in (BAG, later):
+            assert chain.dispense("hospital", bag).code == "supply.recalled"
+            summary = item_summary(chain.state, bag, chain.timestamp_ms)
+            assert summary is not None
+            assert {each.hold for each in summary.reasons} == {"recalled"}
+        assert chain.submit(MAKER, closing(str(number), lift=True)).ok
+    assert chain.dispense("hospital", BAG, later).ok
+
+
+def test_a_vouchers_ninth_recall_blocks_only_its_own_goods(chain: SupplyHarness) -> None:
+    product = "01/00614141123452"
+    ours, theirs, source = f"{product}/21/1", f"{product}/21/2", "01/00614141999996/10/L1"
+    assert chain.commission("hospital", ours, vouched=True).ok
+    for number, member in enumerate(("hospital", "pharmacy")):
+        assert chain.commission(member, f"01/00614141999996/21/{number}", vouched=True).ok
+    assert chain.capture("pharmacy", mixing(chain, "01/00614141999996/21/1", BAG)).ok
+    assert chain.commission("pharmacy", theirs, vouched=True).ok
+    assert chain.capture("pharmacy", mixing(chain, theirs, BAG, binding=False)).ok
+    for number in range(8):
+        assert chain.submit("hospital-admin", recall(source, name=str(number))).ok
+    assert chain.submit("hospital-admin", recall(f"{product}/10/L1")).ok
+    assert any(chain.state.scan(RECALL_OVERFLOW.prefix))
+    assert chain.dispense("pharmacy", BAG).ok
+    assert chain.submit("hospital-admin", closing(lift=True)).ok
+    assert not any(chain.state.scan(RECALL_OVERFLOW.prefix))
