@@ -10,8 +10,8 @@ for other values. It adds `+ 0` to a column to steer the query planner away from
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache
-from itertools import islice
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from gateway.core.index_status import EVENTS_FIRST_LIVE
 from gateway.database import Database, Derived, Rows
@@ -20,8 +20,8 @@ from gateway.epcis.model.facets import Event, facets_of, list_members
 from gateway.epcis.model.query import Query, Times
 
 TERMS_MAX: Final = 65_536
-"""The maximum number of (field, value) pairs indexed per event. Queries cannot find an event by the
-rest."""
+"""The maximum number of (field, value) pairs indexed per event. An event with more is a candidate
+for every query on the fields that were cut, and is checked after decryption."""
 WORD_BYTES_MAX: Final = 2_048
 """Lists such as `/bizSteps` omit longer values. PostgreSQL can index only about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
@@ -34,6 +34,7 @@ MERGED_TERMS_MAX: Final = 16
 """The maximum number of values of one search condition that are each looked up by a separate SQL
 query, which reads events in chain order without sorting. More values share one query, which must
 sort."""
+_CUT_MARKS: Final = 1_024
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -41,7 +42,7 @@ _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
 CURSOR: Final = "events"
 SCHEMA: Final = Derived(
     "events",
-    1,
+    2,
     (
         (
             "CREATE TABLE event (number {id}, event_ms bigint NOT NULL, "
@@ -118,7 +119,8 @@ class EventIndex:
             for facet, name, written in list_members(event)
             if len(raw := written.encode(errors="replace")) <= WORD_BYTES_MAX
         )
-        keys = frozenset(self._keys(islice(facets_of(event).pairs(), TERMS_MAX)))
+        pairs = sorted(facets_of(event).pairs(), key=lambda each: each[0] != "eventID")
+        keys = frozenset(self._keys([*pairs[:TERMS_MAX], *_cut_marks(pairs[TERMS_MAX:])]))
         return Listing(number, event_ms, recorded_ms, differs, keys, words)
 
     def add(
@@ -217,7 +219,7 @@ class EventIndex:
         the query asks, except that sorting by a user-defined field is left to the caller. If
         `timed`, a slow search raises `TooCostly`."""
         terms = [each.terms for each in query.criteria]
-        criteria = [self._keys(each) for each in terms if each is not None]
+        criteria = [self._keys([*each, *_cut_marks(each)]) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
         with self._database.reading(QUERY_S_MAX if timed else None) as rows:
             for statement in _Planner(rows, query, position, bound).statements(criteria):
@@ -326,6 +328,13 @@ class _Planner:
     def _first_recorded(self, at_ms: int) -> int:
         sql = f"SELECT number FROM event WHERE recorded_ms >= {at_ms}"
         return self._rows.value(f"{sql} ORDER BY recorded_ms, number LIMIT 1") or _LAST_NUMBER
+
+
+def _cut_marks(terms: Iterable[Term]) -> set[Term]:
+    """Returns the terms which say that the fields of `terms` are not fully indexed. Fields share
+    marks, because an event can have any number of them. An event's ID is never cut."""
+    facets = {facet for facet, _ in terms} - {"eventID"}
+    return {("cut", str(crc32(each.encode(errors="replace")) % _CUT_MARKS)) for each in facets}
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:

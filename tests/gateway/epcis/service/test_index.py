@@ -162,7 +162,7 @@ def test_stores_any_value(database: Database, monkeypatch: pytest.MonkeyPatch) -
     for at, text in enumerate(texts, 1):
         fields = {f"own:{text}": [text, *map(str, range(500))]}
         listing = _listing(index, at, event(at, bizStep=text, readPoint={"id": text}, **fields))
-        assert len(listing.keys) == 100
+        assert 100 < len(listing.keys) < 110, "a few more keys mark the fields that were cut"
         index.add([listing])
     assert index.known(["bizStep"], texts) == set(texts)
     assert index.listed("readPoint", (), 0, 9) == ["%s?'", "9e999", "?", "a\0b"]

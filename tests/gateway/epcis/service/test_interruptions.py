@@ -225,3 +225,20 @@ async def test_index_and_finished_jobs_contain_no_patient_data(
     with harness.a.gateway.database.reading() as rows:
         keys = {key for (key,) in rows.all("SELECT key FROM event_term")}
     assert keys == there.index.listing(1, given, 0, 0, differs=False).keys
+
+
+async def test_event_with_too_many_values_to_index_is_still_found(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(event_index, "TERMS_MAX", 20)
+    items = [f"urn:example:item:{number}" for number in range(30)]
+    client = EpcisClient(harness.a)
+    await client.captured(event(1, epcList=items, bizStep="storing"))
+    await client.captured(event(2, bizStep="inspecting"))
+    for query in ("EQ_bizStep=storing", *(f"MATCH_epc={each}" for each in items)):
+        assert await client.ids(query) == THREE[:1]
+    assert await client.ids("MATCH_epc=urn:example:item:30") == []
+    for number in (1, 2):
+        assert (
+            len(await harness.a.gateway.supply.events.existing(event_id(number), [bytes(32)])) == 1
+        )
