@@ -48,6 +48,11 @@ from client.transport import Transport
     type=click.IntRange(1_000, 5_000_000),
     help="Benchmark only the search for a recall's patients among this many patients.",
 )
+@click.option(
+    "--expired-lots",
+    type=click.IntRange(1, 5_000_000),
+    help="Benchmark only the stock list and alerts, among this many expired lots of others.",
+)
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option(
@@ -72,24 +77,32 @@ def bench(  # noqa: PLR0913 - one parameter per option
     resources_to: int | None,
     entries_to: int | None,
     recall_among: int | None,
+    expired_lots: int | None,
     startup: bool,
     truckload: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
-    from testnet.bench.main import measure, network_startup, truckload_figures  # noqa: PLC0415
+    from testnet.bench.main import (  # noqa: PLC0415
+        measure,
+        network_startup,
+        stock_reports,
+        truckload_figures,
+    )
     from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
     from testnet.bench.recall import measure_recall  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    unplotted = startup, truckload, recall_among, entries_to
+    unplotted = startup, truckload, recall_among, expired_lots, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
     if recall_among is not None:
         report = {"figures": [it.document() for it in measure_recall(recall_among, print_progress)]}
+    elif expired_lots is not None:
+        report = {"figures": [each.document() for each in stock_reports(expired_lots)]}
     elif truckload:
         figures = asyncio.run(truckload_figures(scale, print_progress))
         report = {"figures": [each.document() for each in figures]}

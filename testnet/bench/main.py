@@ -352,7 +352,7 @@ async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]
     ]
 
 
-def stock_reports(foreign_lots: int = FOREIGN_LOTS) -> list[Figure]:
+def stock_reports(foreign_lots: int) -> list[Figure]:
     """Measures the time to list a member's stock and alerts, without and with `foreign_lots`
     expired lots of another member. Starts no node."""
     # In one process, the list and the meter would slow each other down over the interpreter lock.

@@ -1,5 +1,8 @@
 """The measuring tools of the benchmark."""
 
+import json
+import subprocess
+import sys
 from pathlib import Path
 from threading import active_count
 from unittest.mock import Mock
@@ -10,7 +13,7 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter
-from testnet.bench.main import network_startup, patient_search, stock_reports, truckload_figures
+from testnet.bench.main import network_startup, patient_search, truckload_figures
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -42,8 +45,15 @@ async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Pa
 
 @pytest.mark.long
 def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
-    figure, *_ = stock_reports(100)  # It raises if the list lacks any lot.
-    assert (figure.name, figure.aim, figure.at_most) == ("stock list, 10,000 lots", 1_500, True)
+    command = [sys.executable, "-m", "medlock", "bench", "--expired-lots", "100", "--json"]
+    # The command fails if the list lacks any lot.
+    first, *_, last = json.loads(subprocess.check_output(command))["figures"]
+    assert (first["name"], first["aim"], first["at_most"]) == (
+        "stock list, 10,000 lots",
+        1_500,
+        True,
+    )
+    assert last["name"] == "alerts, with 100 expired lots of others"
 
 
 @pytest.mark.long
