@@ -1,7 +1,6 @@
 """Tests that EPCIS XML gives the same events as JSON, and that hostile XML is refused cheaply."""
 
 import json
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,9 +11,11 @@ from client.epcis.event_hash import event_hash_id
 from client.epcis.faults import InvalidDocument
 from client.epcis.identity import is_same
 from client.epcis.master_data import ProductData
+from client.epcis.xml import NODES_MAX
 from client.event_capture import standalone
 from tests.client.epcis.event_harness import OBJECT, document, encode_json
 from tests.client.epcis.xml_samples import HOSTILE, xml_document
+from tests.support.calls import count_calls
 from tests.support.randomness import rng
 
 MDA = "urn:epcglobal:cbv:mda"
@@ -150,9 +151,10 @@ def test_reads_other_encodings_and_a_bare_doctype(start: str, codec: str) -> Non
 @pytest.mark.parametrize(("code", "write"), HOSTILE.values(), ids=HOSTILE)
 def test_hostile_xml_is_refused_cheaply(code: str, write: Callable[[], str]) -> None:
     raw = write().encode()
-    before = time.process_time()
-    assert [found for found, _ in faults(raw)] == [code]
-    assert time.process_time() - before < 1
+    found, calls = count_calls(lambda: faults(raw))
+    assert [each for each, _ in found] == [code]
+    # The first limit that is exceeded ends the work, however large the document is.
+    assert calls < (20 * NODES_MAX if raw.count(b"<") > NODES_MAX else 300_000)
 
 
 def test_damaged_xml_is_read_or_refused(epcis: Path) -> None:

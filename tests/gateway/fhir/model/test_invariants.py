@@ -1,7 +1,6 @@
 """The FHIR R4 invariants. `tests/hl7` compares the generated ones with fhirpathpy."""
 
 import json
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +11,7 @@ from gateway.fhir.invariants import violations
 from gateway.fhir.r4 import R4
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults, resource
+from tests.support.calls import count_calls
 
 UCUM = "http://unitsofmeasure.org"
 CODE = {"coding": [{"system": "urn:s", "code": "a"}]}
@@ -88,19 +88,9 @@ def test_invariants_never_raise_on_arbitrary_json() -> None:
 
 def _calls(members: dict[str, Any]) -> int:
     """Counts the function calls in a validation, which unlike time is the same on every machine."""
-    checked, count = resource("Observation", **members), 0
-
-    def counted(*_: object) -> None:
-        nonlocal count
-        count += 1
-
+    checked = resource("Observation", **members)
     faults(checked)  # loads the types
-    sys.setprofile(counted)
-    try:
-        faults(checked)
-    finally:
-        sys.setprofile(None)
-    return count
+    return count_calls(lambda: faults(checked))[1]
 
 
 def test_validation_work_is_linear_in_size() -> None:
