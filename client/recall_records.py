@@ -7,7 +7,7 @@ from client.endpoints import Endpoint
 from client.redacted import Redacted
 
 RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
-RecordGap = Literal["behind", "predecessor", "unindexed"]
+RecordGap = Literal["behind", "predecessor", "undecrypted", "unindexed"]
 
 
 class AffectedRecord(Redacted, frozen=True):
@@ -38,7 +38,7 @@ class AffectedPatients(Redacted, frozen=True):
     """One page of affected patients. `unread` counts the matching records that are missing from
     it, because they are denied to the caller or cannot be read now. `gaps` names the records that
     were not searched: those in blocks that this node may lack, those of a former member that this
-    one took over, or those that failed to be indexed."""
+    one took over, or those that failed to be decrypted or indexed."""
 
     items: tuple[AffectedPatient, ...]
     unread: Unsigned

@@ -48,6 +48,7 @@ _CAUTIONS: Final = {
 _GAPS: Final = {
     "behind": "this node is cut off or still catching up; run this command again later",
     "predecessor": "a former member's records were not searched; search the systems you took over",
+    "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }
 _GONE: Final = frozenset({404, 410})

@@ -135,6 +135,8 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     )
     if app[FAILURES].next(CURSOR):
         gaps.append("unindexed")
+    if await call.backend.in_thread(app[RESOURCES].record_index.has_undecrypted):
+        gaps.append("undecrypted")
     if await read_state(call, lambda state: predecessors(state, known.member)):
         gaps.append("predecessor")
     return replace(page, gaps=tuple(gaps))

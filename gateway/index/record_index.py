@@ -447,6 +447,7 @@ class RecordIndex:
         height: int,
     ) -> None:
         items: list[IndexItem] = []
+        skipped: list[tuple[bytes, RecordEntry]] = []
         size, key_of = 0, cache(self.key_of)
         for record, entry in records:
             if size >= BATCH_BYTES:
@@ -454,6 +455,7 @@ class RecordIndex:
                 items, size = [], 0
             key = key_of(name_of(record, entry))
             if key is None:
+                skipped.append((record, entry))
                 continue
             try:
                 content, _ = contents.open(Sealed(record, entry, key))
@@ -461,10 +463,28 @@ class RecordIndex:
                 raise Busy(unavailable.code, unavailable.cause) from None
             except ReadError as error:
                 _LOG.info("cannot index a record: %s", error.code)
+                skipped.append((record, entry))
                 continue
             items.append(index_item(record, entry, content))
             size += len(content)
+        # Other members' records do not count, or any member could cause a lasting warning.
+        if own := [(it,) for it, entry in skipped if entry.organization == self._chain.member]:
+            with self._database.writing() as rows:
+                rows.many("INSERT INTO undecrypted VALUES (?) ON CONFLICT DO NOTHING", own)
         self.add(items, outdated, height)
+
+    def has_undecrypted(self) -> bool:
+        """Returns whether a current record of this organization is missing from the index because
+        it could not be decrypted. Forgets those that were since indexed, deleted or erased."""
+        with self._database.writing() as rows, self._chain.snapshot() as state:
+            while record := rows.value("SELECT record FROM undecrypted LIMIT 1"):
+                entry = queries.record(state, record)
+                if entry and not entry.retracted and not is_record_erased(state, record):
+                    known = self._index.known(rows, [record]).get(record)
+                    if known is None or known.version != entry.version:
+                        return True
+                rows.run("DELETE FROM undecrypted WHERE record = ?", (record,))
+        return False
 
     def _select(
         self, records: Sequence[bytes], *, force: bool

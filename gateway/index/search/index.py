@@ -301,6 +301,7 @@ class Index:
         """Deletes all search index rows of an owner's records."""
         select = "SELECT record FROM resource WHERE record BETWEEN ? AND ?"
         self.remove(rows, [record for (record,) in rows.all(select, records_of(owner))])
+        rows.run(f"DELETE FROM undecrypted WHERE substr(record, 1, {len(owner)}) = ?", (owner,))
         rows.run("DELETE FROM stamped_group WHERE low = ?", (owner,))
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:

@@ -90,6 +90,8 @@ SCHEMA: Final = Derived(
             " author {bytes}, stamp bigint, PRIMARY KEY (low, category, author)) {clustered}"
         ),
         "CREATE INDEX stamped_group_stamp ON stamped_group (stamp)",
+        # The organization's own records that could not be decrypted for indexing.
+        "CREATE TABLE undecrypted (record {bytes} PRIMARY KEY)",
     ),
     cursors=CURSORS,
     # The planner's samples would retain values where an erasure cannot reach them.
@@ -103,6 +105,7 @@ SCHEMA: Final = Derived(
             "dates": ("low", "high"),
             "numbers": ("low", "high"),
             "history": ("record",),
+            "undecrypted": ("record",),
             "stamped_group": ("low", "high", "category"),
         }.items()
         for column in columns

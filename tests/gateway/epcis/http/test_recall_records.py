@@ -6,12 +6,14 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
+from client.crypto.category import Recipient
 from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
 from gateway.core.failures import FailurePosition
 from gateway.hl7v2.message import parse
 from gateway.index.search.tables import CURSOR
 from ledger.schema.quality import RecallAcknowledge
+from ledger.schema.record import RecordRetract
 from testnet.goods import names
 from tests.gateway.epcis.http.market import PACK, PRODUCT, THIRD, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
@@ -259,3 +261,21 @@ async def test_records_that_await_indexing_are_reported(market: Market) -> None:
     assert (await market.b.get(url)).document["gaps"] == []
     await market.harness.b.gateway.failures.add(FailurePosition(CURSOR, 1, 0, 0), b"", "Busy")
     assert (await market.b.get(url)).document["gaps"] == ["unindexed"]
+
+
+@pytest.mark.parametrize("author", ["a", "b"])
+async def test_own_records_with_a_lost_key_are_reported(market: Market, author: str) -> None:
+    harness = market.harness
+    url = f"{harness.b.runner.url}/v1/recalls/{await recalled_lot(market)}/records"
+    sender = getattr(harness, author).staff["service"]
+    builder = harness.builder(sender)
+    stranger = Recipient(
+        sender.principal, harness.a.staff["administrator"].encryption_keys[0].public
+    )
+    record = builder.put(b"{}", builder.open_category(sender.author, (stranger,)))
+    await harness.finish(builder)
+    await harness.settled()
+    gaps = (await market.b.get(url)).document["gaps"]
+    assert gaps == (["undecrypted"] if author == "b" else [])
+    await harness.submit(sender, RecordRetract(record, 2, None))
+    assert (await market.b.get(url)).document["gaps"] == []
