@@ -41,6 +41,7 @@ from tests.ledger.supply.harness import (
 from tests.ledger.supply.quality_harness import (
     CASE,
     acknowledgment,
+    closing,
     quarantine,
     recall,
     suspect_report,
@@ -159,9 +160,19 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.dispense("hospital", quantities=bulk).ok  # The receipt is implied.
     for _ in range(16):
         assert chain.observe("manufacturer", "inspecting", one).ok
+    late = pack("late")
+    assert chain.commission("manufacturer", late).ok
+    chain.pass_time(60_000)
+    assert chain.pack("manufacturer", "urn:box", late).ok
+    unpacked_ms = chain.timestamp_ms + 30_000
+    chain.pass_time(60_000)
+    assert chain.ship("manufacturer", "hospital", "urn:box").ok
+    assert chain.receive("hospital", "urn:box").ok
+    assert chain.unpack("manufacturer", "urn:box", late, event_time_ms=unpacked_ms).ok
     actions = (
-        recall(lot(gtin=COLD)),
+        recall(lot(gtin=COLD), late),
         acknowledgment(),
+        closing(lift=True),
         RegisterAssign(COLD, "rival"),
         LotAmend(lot(gtin=COLD), expires_ms + 1, "Shortage"),
         quarantine(one),

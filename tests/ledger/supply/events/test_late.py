@@ -1,4 +1,7 @@
-"""A late event is judged as of its time, and never overrides a later one (ADR 0077)."""
+"""A late event is judged as of its time, and never overrides a later one.
+
+See invariant 9 in docs/ledger.md, and ADR 0077.
+"""
 
 from itertools import permutations
 from typing import Any
