@@ -140,7 +140,7 @@ class Custody(RuleBasedStateMachine):
         known = {
             "commission": active and (name in BOXES or model.lot == said),
             "pack": active and model.parent == said,
-            "unpack": model.parent is None,
+            "unpack": model.parent is None and name != said,
             "ship": outer.receiver == said,
             "receiving": active and outer.receiver is None,
             "void_shipping": active and outer.receiver is None,
