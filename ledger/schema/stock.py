@@ -10,10 +10,14 @@ from ledger.schema.supply_fields import Amount, LotName
 from ledger.schema.table import MeteredTable, Table, terminated, text
 
 CARD_LINES_MAX: Final = 128
+DEBTS_MAX: Final = 64
+DOSE_LINES_MAX: Final = 64
+DRAWS_MAX: Final = 32
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
 
 NoticeKind = Literal["need", "offer", "shortage"]
+_Location = Annotated[str, Meta(max_length=256)]
 NoticeText = Annotated[str, Meta(max_length=NOTICE_TEXT_MAX)]
 
 
@@ -92,20 +96,70 @@ class BlockedEntry(Record, frozen=True):
     count: Unsigned
 
 
-class UnnamedEntry(Record, frozen=True):
-    """The packs of a serialized lot that a member reported using without giving serial numbers.
+class Debt(Record, frozen=True):
+    """`count` millionths at the stock `location`, which `debtor` shipped without having them."""
 
-    `counted` is how many of these packs have left the member's stock. It can be less than
-    `dispensed` plus `administered`, because one pack can be reported as both. `twice` counts the
-    packs that were reported as both by serial number. `consumed` packs went into transformations.
-    All are in millionths of a pack.
+    debtor: _Location
+    location: _Location
+    count: Unsigned
+
+
+class DebtsEntry(Record, frozen=True):
+    """The debts in one lot (`ledger.supply.debts`), which has had some since `since_ms`."""
+
+    since_ms: Milliseconds
+    debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_MAX)]
+
+
+class Draw(Record, frozen=True):
+    """An amount that the ledger took out of a container, because an event at `at_ms` needed it."""
+
+    at_ms: Milliseconds
+    lot: LotName
+    amount: Amount
+
+
+class DrawsEntry(Record, frozen=True):
+    """A member's latest draws from one container."""
+
+    draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)]
+
+
+class DoseLine(Record, frozen=True):
+    """What a member reported about a serialized lot at one event time, in millionths of a pack.
+
+    The `named` packs were reported by serial number, and the others by lot. Packs that leave a ward
+    in a return or under their serial number are negative. `named_administered` packs were active.
     """
 
-    dispensed: Unsigned
-    administered: Unsigned
-    counted: Unsigned
-    twice: Unsigned = 0
-    consumed: Unsigned = 0
+    at_ms: Milliseconds
+    dispensed: int = 0
+    sold: int = 0
+    administered: int = 0
+    consumed: int = 0
+    named_dispensed: int = 0
+    named_sold: int = 0
+    named_administered: int = 0
+
+
+class Doses(Record, frozen=True):
+    """The totals of `DoseLine`s. Of the packs reported by lot, `issued` were dispensed or sold, and
+    `added` were administered or consumed. `matched` packs were reported twice. The wards have
+    `ward` packs that were dispensed by lot, and `named_ward` others. `sold` packs went home."""
+
+    issued: int
+    added: int
+    ward: Unsigned
+    named_ward: Unsigned
+    sold: Unsigned
+    matched: Unsigned
+
+
+class UnnamedEntry(Record, frozen=True):
+    """A member's latest reports of doses (`ledger.supply.doses`). `opening` sums up older ones."""
+
+    opening: Doses
+    lines: Annotated[tuple[DoseLine, ...], Meta(max_length=DOSE_LINES_MAX)]
 
 
 class CorrectedEntry(Record, frozen=True):
@@ -119,7 +173,15 @@ CORRECTED: Final = Table(
     "corrected/", CorrectedEntry, terminated("member") + terminated("class") + text("sender")
 )
 """The lots of each member that other members have changed with late events."""
-UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))
+DEBTS: Final = MeteredTable("debts/", DebtsEntry, text("class"), lambda it: len(it.debts))
+"""What members have shipped of each lot in late events, and have yet to get back."""
+DRAWS: Final = MeteredTable(
+    "draws/", DrawsEntry, terminated("member") + text("container"), lambda it: len(it.draws) // 4
+)
+"""The implied unpackings of amounts, which a late event can show to be wrong."""
+UNNAMED: Final = MeteredTable(
+    "unnamed/", UnnamedEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
+)
 """The number of packs of each lot that a member gave to patients without naming serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
 """How much of a member's stock of each lot is blocked by quality holds on items or containers."""

@@ -83,11 +83,27 @@ def doubtful_loss(state: Overlay, member: str, lot: str, at_ms: int) -> int:
     return card.lost if at_ms < (balance.counted_ms or 0) or count > balance.stock else 0
 
 
-def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, at_ms: int) -> None:
-    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. `at_ms`
-    is the time of the event.
+def stock_before_later(card: CardEntry, at_ms: int) -> int:
+    """Returns the stock at `at_ms` if the card has later lines and reaches back that far, or -1."""
+    earlier = [each for each in card.lines if each.at_ms <= at_ms]
+    is_late = len(earlier) < len(card.lines) and at_ms > card.opening.at_ms
+    return balance_of(card.opening, earlier).stock if is_late else -1
 
-    Raises `Rejected` if the member would pass on goods for which there is only its own count.
+
+def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
+    """Returns how much of a lot a member has, or has used or written off itself, after `moves`."""
+    places = (member, *(ended(member, status) for status in _KEPT))
+    return sum([moves.after(state, lot, place)[0] for place in places])
+
+
+def post(
+    state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, at_ms: int, had: int
+) -> None:
+    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. `at_ms`
+    is the time of the event. A late event may leave the stock that the member `had` at that time,
+    even if that is too little for later events. The shortfall is unverified until goods come in.
+
+    Raises `Rejected` if more would be unverified than the whole lot.
     """
     old, entry = card_of(state, member, lot), LOT.get(state, lot)
     assert entry is not None, "a stocked lot is missing from the state"
@@ -100,6 +116,8 @@ def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, a
     gain = balance.stock - count
     if loose < 0 and balance.stock >= 0 and (spare := doubtful_loss(state, member, lot, at_ms)):
         gain = max(gain, min(-loose, spare))
+    if loose < 0 and had >= count - loose:
+        gain = max(gain, -loose)
     if gain > 0:
         found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
         surplus = gain - found
@@ -112,14 +130,10 @@ def post(state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, a
     moves.shift(lot, surplus, unit, NOWHERE, member)
 
     unverified = card.unverified + surplus
-    if unverified or card.barred:
-        places = (member, *(ended(member, status) for status in _KEPT))
-        kept = sum([moves.after(state, lot, place)[0] for place in places])
-        made = 0 if entry.amount is None else millionths(entry.amount)
-        if unverified + card.barred > kept or (surplus > 0 and unverified > made):
-            raise Rejected("supply.unverified", "quantities")
-        if kept > LOT_MILLIONTHS_MAX:
-            raise Rejected("supply.amount_too_large", "quantities")
+    if surplus > 0 and unverified > (0 if entry.amount is None else millionths(entry.amount)):
+        raise Rejected("supply.unverified", "quantities")
+    if unverified and kept_by(state, moves, member, lot) > LOT_MILLIONTHS_MAX:
+        raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
     card = CardEntry(
         opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified, card.barred

@@ -372,7 +372,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.unverified": Explanation(
             "A surplus from a count cannot be shipped or exceed the whole lot. Goods that were "
-            "given out of a container on hold cannot be shipped either.",
+            "given out of a container on hold cannot be shipped either. Goods that their sender "
+            "had already used up cannot be used until it reports where it got them.",
             "Capture the missing receipt, use or destroy the surplus, or count the lot again.",
         ),
     }

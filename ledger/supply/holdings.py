@@ -16,14 +16,15 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
-from ledger.schema.stock import UNNAMED, UnnamedEntry
+from ledger.schema.stock import UNNAMED, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
+from ledger.supply.doses import NO_DOSES, doses_of, with_doses
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
-from ledger.supply.usage import COUNT_MAX, PIECE
+from ledger.supply.usage import PIECE
 
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 
@@ -121,33 +122,27 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
     return True
 
 
-def _count_unnamed(state: Overlay, member: str, lot: str, known: UnnamedEntry) -> None:
-    """Saves `known`, and takes the packs that a member gave by lot out of its stock figure.
+def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
+    """Adds a `line` to a member's reports about a serialized lot, and updates its stock figure."""
+    known = UNNAMED.get(state, member, lot) or NO_DOSES
+    UNNAMED.put(state, member, lot, entry=with_doses(known, line))
+    _count_unnamed(state, member, lot)
 
-    One pack can be reported twice: as dispensed with its serial number, and as administered without
-    it. To count it once, packs dispensed with serial numbers are subtracted from those administered
-    without. The same is done with the two statuses swapped, and the larger result counts. It is
-    capped at the packs that, according to the ledger, the member still has or has written off.
-    """
 
-    def packs(status: Status) -> int:
-        return _sums(HOLDING.get(state, lot, ended(member, status))).pieces * PIECE
-
-    left = sum([each.pieces * PIECE for each in holdings_of(state, lot, member)])
-    left += packs("decommissioned") + packs("destroyed")
-    dispensed = known.dispensed - max(packs("administered") - known.twice, 0)
-    given = max(dispensed, known.administered - packs("dispensed"), 0)
-    counted = min(given + known.consumed, left)
-    UNNAMED.put(state, member, lot, entry=replace(known, counted=counted))
-    if holding := HOLDING.get(state, lot, member):
-        unnamed = min(counted // PIECE, holding.pieces)
-        put_holding(state, lot, member, replace(holding, unnamed=unnamed))
+def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
+    """Takes the packs that a member gave by lot out of its stock figure. Ignores other places."""
+    known = UNNAMED.get(state, member, lot) if parts_of(member)[0] == member else None
+    if known and (holding := HOLDING.get(state, lot, member)):
+        doses = doses_of(known.opening, known.lines)
+        unnamed = min(max(doses.issued + doses.added - doses.matched, 0) // PIECE, holding.pieces)
+        if unnamed != holding.unnamed:
+            put_holding(state, lot, member, replace(holding, unnamed=unnamed))
 
 
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
-    __slots__ = ("_blocked", "_changes", "_hold_changes", "_targets", "_units", "unnamed")
+    __slots__ = ("_blocked", "_changes", "_hold_changes", "_targets", "_units")
 
     def __init__(self) -> None:
         self._changes: dict[tuple[str, str], list[int]] = {}
@@ -158,8 +153,6 @@ class Moves:
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
         self._hold_changes: dict[tuple[str, str], int] = {}
         """The change in the amount on quality hold, in millionths, for each (lot, location)."""
-        self.unnamed: dict[str, dict[Status, int]] = {}
-        """The packs dispensed without serial numbers, in millionths, by lot and status."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
@@ -199,6 +192,11 @@ class Moves:
     def amounts(self) -> dict[tuple[str, str], tuple[int, int]]:
         """Returns the change in the amount, and in its unpacked part, by (lot, location)."""
         return {at: (it[1], it[1] - it[2]) for at, it in self._changes.items() if any(it[1:])}
+
+    def packs_to(self, location: str) -> dict[str, int]:
+        """Returns the change in serialized packs at `location` by lot, in millionths of a pack."""
+        changes = self._changes.items()
+        return {lot: it[0] * PIECE for (lot, at), it in changes if at == location and it[0]}
 
     def after(self, state: EntryReader, lot: str, location: str) -> tuple[int, int]:
         """Returns the amount that these moves leave at `location`, and its unpacked part."""
@@ -285,28 +283,9 @@ class Moves:
                 amount_of(held, unit),
             )
             put_holding(state, *at, after if sums.pieces or sums.count else None)
+            _count_unnamed(state, at[1], at[0])
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
-        members = [at for at in left if parts_of(at[1])[1] is None]
-        touched = [(lot, parts_of(location)[0]) for lot, location in members]
-        for lot, member in dict.fromkeys(touched + [(it, request.member) for it in self.unnamed]):
-            self._note_unnamed(state, member, lot)
-
-    def _note_unnamed(self, state: Overlay, member: str, lot: str) -> None:
-        known, given = UNNAMED.get(state, member, lot), self.unnamed.get(lot, {})
-        twice = 0
-        if (lot, ended(member, "administered")) in self._changes:
-            twice = -self._changes.get((lot, ended(member, "dispensed")), [0])[0] * PIECE
-        if known or given or twice:
-            known = known or UnnamedEntry(0, 0, 0)
-            entry = UnnamedEntry(
-                min(max(known.dispensed + given.get("dispensed", 0), 0), COUNT_MAX),
-                min(max(known.administered + given.get("administered", 0), 0), COUNT_MAX),
-                known.counted,
-                max(known.twice + twice, 0),
-                min(max(known.consumed + given.get("consumed", 0), 0), COUNT_MAX),
-            )
-            _count_unnamed(state, member, lot, entry)
 
 
 @dataclass(slots=True)

@@ -19,8 +19,10 @@ from client.epcis.planning import PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.epcis.service.jobs import Job, Wait
 from ledger.schema.goods import CONTAINER, EVENT_COUNT
+from ledger.schema.stock import CARD, UNNAMED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import custody_of
+from ledger.supply.debts import unbacked
 from ledger.supply.events.steps import DISPENSING_STEPS
 from ledger.supply.holdings import holdings_of
 from ledger.supply.naming import is_class
@@ -208,7 +210,12 @@ def fingerprint(state: DecodedState, member: str, goods: str) -> int:
     if not goods:
         return hash(EVENT_COUNT.get(state))
     if is_class(goods):
-        return hash((goods, *holdings_of(Overlay(state), goods, member)))
+        entries = (
+            CARD.get(state, member, goods),
+            UNNAMED.get(state, member, goods),
+            unbacked(state, goods, member),
+        )
+        return hash((goods, entries, *holdings_of(Overlay(state), goods, member)))
     return hash((goods, custody_of(state, goods), CONTAINER.get(state, goods)))
 
 

@@ -163,6 +163,7 @@ def apply_event(context: EventContext) -> int | None:
     if context.action.declares_error:
         number = undoing.undo(context)
         context.settle()
+        implied.cover_overdrafts(context)
         return number
     if context.action.binding and is_count(context.action):
         counting.count(context)
@@ -183,6 +184,7 @@ def apply_event(context: EventContext) -> int | None:
         context.skipped.clear()
         leaving = leaving_quarantine(context)
         context.settle()
+        implied.cover_overdrafts(context)
         hold_lots(context, leaving)
         if effect in _ADDING:
             measure(context)

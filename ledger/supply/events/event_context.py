@@ -26,7 +26,7 @@ from ledger.schema.goods import (
     RemarkEntry,
     SupplyCapture,
 )
-from ledger.schema.stock import CardEntry, CardLine
+from ledger.schema.stock import CardEntry, CardLine, DoseLine
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -50,10 +50,11 @@ from ledger.supply.custody import (
     origin_of,
     resolve_emptied,
 )
+from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import RETURNED, Rule, is_count
 from ledger.supply.histories import append_event
-from ledger.supply.holdings import Moves, parts_of
+from ledger.supply.holdings import Moves, ended, note_doses, parts_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
@@ -92,6 +93,7 @@ class EventContext:
         "now_ms",
         "number",
         "organization",
+        "overdrawn",
         "passed",
         "request",
         "rule",
@@ -134,6 +136,8 @@ class EventContext:
         outside supplier cannot release anything."""
         self.cards: dict[tuple[str, str], CardEntry] = {}
         """The stock cards that have changed and are not saved yet, by (member, lot)."""
+        self.overdrawn: dict[str, None] = {}
+        """The lots that the event has moved, and of which the member has an unverified amount."""
         self.is_held = False
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
@@ -431,8 +435,18 @@ class EventContext:
             if receiver is None and (change[0] or self.rule.effect in PACKING):
                 line = self._line(at_ms or self.action.event_time_ms, status, *change)
                 self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
+        changes: dict[str, dict[str, int]] = {}
+        borrowers: dict[str, str] = {}
         for (member, lot), card in self.cards.items():
-            cards.post(self.state, self.moves, member, lot, card, self.at_ms)
+            is_own = member == self.organization
+            is_new = is_own and not self.action.declares_error
+            had = cards.stock_before_later(card, self.action.event_time_ms) if is_new else -1
+            cards.post(self.state, self.moves, member, lot, card, self.at_ms, had)
+            changes.setdefault(lot, {})[member] = 0
+            if is_own and cards.card_of(self.state, member, lot).unverified:
+                self.overdrawn[lot] = None
+            if had >= 0 and self.rule.effect == "ship":
+                borrowers[lot] = member
         self.cards.clear()
         fields = {
             each.item_class: f"quantities[{index}].amount"
@@ -443,7 +457,25 @@ class EventContext:
         held_first = self.action.declares_error or not (is_loss or self.action.despite_hold)
         held_first = held_first and not is_count(self.action)
         self.moves.write(self.request, fields, held_too=self._moves_held, held_first=held_first)
+        for (lot, location), (count, _) in self.moves.amounts().items():
+            changes.setdefault(lot, {})[location] = count
+        for lot, gains in changes.items():
+            Debts(self.state, lot, gains, self.now_ms).settle(borrowers.get(lot))
+        self._note_named_doses()
         self.moves = Moves()
+
+    def _note_named_doses(self) -> None:
+        """Notes the packs that the moves give out or take back by serial number."""
+        at_ms = self.action.event_time_ms
+        ward = self.moves.packs_to(ended(self.organization, "dispensed"))
+        given = self.moves.packs_to(ended(self.organization, "administered"))
+        for lot in ward | given:
+            change = ward.get(lot, 0)
+            direct = given[lot] + change if lot in given else 0
+            line = DoseLine(at_ms, named_dispensed=change, named_administered=direct)
+            if self.action.step == "retail_selling":
+                line = DoseLine(at_ms, named_sold=change)
+            note_doses(self.state, self.organization, lot, line)
 
     @property
     def _moves_held(self) -> bool:

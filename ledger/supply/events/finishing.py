@@ -7,6 +7,7 @@ brought back into the consortium. A partially dispensed item stays active until 
 status, but cannot be sold.
 """
 
+from collections import Counter
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import RECORDED_OUTPUT, ItemEntry
+from ledger.schema.stock import DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
@@ -22,11 +24,12 @@ from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispens
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.steps import is_export, names_patient
-from ledger.supply.holdings import ended, location_of
+from ledger.supply.holdings import ended, location_of, note_doses
 from ledger.supply.naming import gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
+from ledger.supply.usage import PIECE
 
 DISPENSER_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic", "pharmacy")
 
@@ -93,10 +96,21 @@ def by_lot(context: EventContext) -> Tally:
 def use_by_lot(context: EventContext, sign: int) -> None:
     """Adds packs that the event dispenses without serial numbers to those that have left the
     stock, or subtracts them if `sign` is -1."""
-    given = by_lot(context)
+    state, member, given = context.state, context.organization, by_lot(context)
+    kind = "sold" if context.action.step == "retail_selling" else context.rule.status
     for lot, count in given.amounts.items():
         if not given.units[lot]:
-            context.moves.unnamed[lot] = {context.rule.status: sign * count}
+            line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
+            note_doses(state, member, lot, line)
+    # A late dispensing shows that an administered pack was not one of those dispensed by lot.
+    late: Counter[tuple[str, int]] = Counter()
+    for item in context.passed if context.rule.status == "dispensed" else ():
+        for move in context.timeline.after(item, context.at_ms)[:1]:
+            if move.status == "administered" and (lot := context.known(item).lot):
+                late[lot, move.at_ms] -= sign * PIECE
+    context.check_lots(len(late))
+    for (lot, at_ms), count in late.items():
+        note_doses(state, member, lot, DoseLine(at_ms, named_administered=count))
 
 
 def index_stated(context: EventContext) -> None:

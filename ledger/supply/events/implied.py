@@ -25,15 +25,16 @@ from ledger.schema.goods import (
     ImpliedEntry,
     RemarkEntry,
 )
-from ledger.schema.stock import BLOCKED
+from ledger.schema.stock import BLOCKED, DRAWS, DRAWS_MAX, Draw, DrawsEntry
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
+from ledger.supply.debts import unbacked
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
-from ledger.supply.events.packing import Unpacker
+from ledger.supply.events.packing import Packer, Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.restocking import return_by_lot
@@ -72,6 +73,9 @@ def imply(context: EventContext) -> None:
                 raise Rejected("supply.quarantined", f"quantities[{index}].amount")
             context.skipped[quantity.item_class] = None
     action, effect = context.action, context.rule.effect
+    if effect in _TAKING or (effect == "unpack" and action.quantities):
+        for item in context.named():
+            _refill(context, item)
     if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
     return_by_lot(context)
@@ -83,6 +87,46 @@ def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
     """Unpacks as much of a lot as a count has found missing from the member's containers."""
     context.rule = context.rule._replace(effect="finish")  # A mere observation opens nothing.
     _Amounts(context).unpack(ClassQuantity(lot, Amount(0, 0, unit)), context.organization)
+
+
+def cover_overdrafts(context: EventContext) -> None:
+    """Unpacks what later events have used, if the event leaves those goods in a container."""
+    rule = context.rule
+    if rule.effect == "pack" and context.action.items and not context.action.quantities:
+        return  # That would take a case off the pallet that is being built.
+    context.rule, context.guard = rule._replace(effect="finish"), None
+    for name in list(context.overdrawn):
+        lot, card = lot_of(context.state, name), context.card(context.organization, name)
+        assert lot is not None, "a stocked lot is missing from the state"
+        nothing = ClassQuantity(name, Amount(0, 0, lot.unit or ""))
+        _Amounts(context, card.lines[-1].at_ms).unpack(nothing, context.organization)
+        context.cards[context.organization, name] = context.card(context.organization, name)
+        context.settle()
+    context.rule = rule
+
+
+def _refill(context: EventContext, item: str) -> None:
+    """Puts back what later events were assumed to have taken out of the container `item`."""
+    state, member = context.state, context.organization
+    entry = state.read(ITEM.key(item), ITEM)
+    known = DRAWS.get(state, member, item) if entry and entry.contains else None
+    if known is None or item in context.skipped:
+        return
+    found, later = custody(context, item), Tally()
+    for draw in known.draws:
+        if draw.at_ms > context.action.event_time_ms:
+            later.add_amount(draw.lot, draw.amount)
+    place = found.custodian, found.shipment, found.status, found.containers
+    if later and place == (member, None, "active", ()):
+        earlier = tuple([it for it in known.draws if it.at_ms <= context.action.event_time_ms])
+        DRAWS.put(state, member, item, entry=DrawsEntry(earlier) if earlier else None)
+        context.touch_containers([item])
+        packer = Packer(context, item)
+        packer.add_amounts(later)
+        packer.close()
+        for lot in later.amounts:
+            context.cards[member, lot] = context.card(member, lot)
+        context.settle()
 
 
 def is_repeat(context: EventContext) -> bool:
@@ -370,11 +414,12 @@ class _Steps:
 
 class _Amounts:
     """Unpacks and receives as many goods without serial numbers as an event needs, if the member
-    did not report those steps."""
+    did not report those steps. `later_ms` is the time of a later event that needs them instead."""
 
-    def __init__(self, context: EventContext) -> None:
+    def __init__(self, context: EventContext, later_ms: int | None = None) -> None:
         self._context = context
-        self._named = set(context.named()) if context.action.quantities else set()
+        self._later_ms = later_ms
+        self._named = set(context.named() if context.action.quantities and not later_ms else ())
         self._is_indexed = False
         self._shipments = 0
 
@@ -388,14 +433,15 @@ class _Amounts:
         context = self._context
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
-            if name in context.skipped or name in context.unmatched or context.lack(quantity) <= 0:
+            if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue
             try:
                 self.unpack(quantity, context.organization)
-                self._receive(quantity)
+                while self._receive(quantity):
+                    pass  # What has arrived may be unbacked.
                 self.unpack(quantity, incoming(context.organization))
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
@@ -421,7 +467,7 @@ class _Amounts:
             lack -= count
             if lack <= 0:
                 break
-        return free + held
+        return free if self._later_ms else free + held
 
     def unpack(self, quantity: ClassQuantity, place: str) -> None:
         context, name = self._context, quantity.item_class
@@ -436,12 +482,26 @@ class _Amounts:
             taken.add_amount(name, amount)
             unpacker.take_amounts(taken)
             unpacker.close()
+            known = DRAWS.get(context.state, context.organization, container) or DrawsEntry(())
+            draws = (
+                *known.draws[1 - DRAWS_MAX :],
+                Draw(self._later_ms or context.at_ms, name, amount),
+            )
+            DRAWS.put(context.state, context.organization, container, entry=DrawsEntry(draws))
             context.settle()
 
-    def _receive(self, quantity: ClassQuantity) -> None:
-        context, lack = self._context, self._context.lack(quantity)
+    def _lack(self, quantity: ClassQuantity) -> int:
+        """Returns the event's shortfall if it takes no unbacked goods."""
+        context = self._context
+        return context.lack(quantity) + unbacked(
+            context.state, quantity.item_class, context.organization
+        )
+
+    def _receive(self, quantity: ClassQuantity) -> bool:
+        """Receives unpacked deliveries. Returns True if that brought in any unbacked goods."""
+        context, lack = self._context, self._lack(quantity)
         if lack <= 0:
-            return
+            return False
         arrivals = Arrivals(context, returning=False)
         taken = arrivals.take_implied(quantity, lack)
         self._shipments += len(arrivals.shipments())
@@ -451,6 +511,7 @@ class _Amounts:
             context.moves.hold(taken, context.organization)
         context.settle()
         context.shipment = None
+        return bool(taken and unbacked(context.state, quantity.item_class, context.organization))
 
 
 def _has_lot(context: EventContext, found: Custody) -> bool:

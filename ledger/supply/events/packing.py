@@ -39,7 +39,7 @@ from ledger.supply.tallies import Tally
 def pack(context: EventContext) -> bool:
     """Packs the event's goods into its parent container, which is commissioned if it is unknown.
     Returns True if this is the first time that the container is filled."""
-    packer = Packer(context)
+    packer = Packer(context, parent_of(context))
     context.each(context.action.items, "items", packer.add)
     packer.add_amounts(context.amounts(check_held=False))
     packer.close()
@@ -110,9 +110,9 @@ def parent_of(context: EventContext) -> str:
 class Packer:
     """Adds goods to a container, and writes the container once at the end."""
 
-    def __init__(self, context: EventContext) -> None:
+    def __init__(self, context: EventContext, parent: str) -> None:
         self._context = context
-        self._parent = parent_of(context)
+        self._parent = parent
         context.at("parent", self._open, self._parent)
 
     def _open(self, parent: str) -> None:

@@ -11,16 +11,17 @@ from msgspec.structs import replace
 
 from ledger.authority import organization_of
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
-from ledger.schema.stock import UNNAMED
+from ledger.schema.stock import UNNAMED, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_of
 from ledger.supply.custody import custody_of
+from ledger.supply.doses import NO_DOSES, doses_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.events.vouching import break_up
-from ledger.supply.holdings import ended
+from ledger.supply.holdings import ended, note_doses
 from ledger.supply.packed_amounts import containers_at
 from ledger.supply.tallies import Tally
 
@@ -146,10 +147,11 @@ def return_by_lot(context: EventContext) -> None:
         return
     for quantity in action.quantities if action.parent is None else ():
         lot, count = quantity.item_class, millionths(quantity.amount)
-        given = UNNAMED.get(context.state, context.organization, lot)
+        key, at_ms = (context.state, context.organization, lot), action.event_time_ms
+        given = UNNAMED.get(*key) or NO_DOSES
         if action.declares_error:
             if lot in context.skipped:
-                context.moves.unnamed[lot] = {"dispensed": count}
-        elif given and count <= given.dispensed and not quantity.amount.unit:
-            context.moves.unnamed[lot] = {"dispensed": -count}
+                note_doses(*key, DoseLine(at_ms, dispensed=count))
+        elif count <= doses_of(given.opening, given.lines).issued and not quantity.amount.unit:
+            note_doses(*key, DoseLine(at_ms, dispensed=-count))
             context.skipped[lot] = None

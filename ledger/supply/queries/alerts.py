@@ -32,11 +32,12 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED
+from ledger.schema.stock import CORRECTED, DEBTS
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of, lot_for
+from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
@@ -64,6 +65,7 @@ SupplyAlertKind = Literal[
     "shipment.overdue",
     "shipment.incomplete",
     "shipment.corrected",
+    "shipment.unbacked",
     "shipment.unannounced",
     "lot.expired",
     "lot.expires_within_30_days",
@@ -89,6 +91,8 @@ SupplyAlertKind = Literal[
   the members that took the goods in first, and the first item or lot in conflict.
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
   much of a lot the member has, expects, or has exported or destroyed
+- `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
+  members that have or expect those goods, and the manufacturer see the alert.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -240,6 +244,19 @@ def _shipments(view: View, prefix: bytes, after: bytes) -> Found:
         yield key, tuple(result)
 
 
+def _debts(view: View, after: bytes) -> Found:
+    for key, raw in view.state.scan(DEBTS.prefix, after):
+        lot, entry = key[len(DEBTS.prefix) :].decode("ascii"), DEBTS.decode(raw)
+        maker = manufacturer_of_class(decoded(view.state), lot)
+        debtors = {
+            each.debtor: None
+            for each in entry.debts
+            if view.member in {maker, each.debtor, *parts_of(each.location)[:2]}
+        }
+        alert = SupplyAlert("shipment.unbacked", lot, entry.since_ms, _details(debtors))
+        yield key, (alert,) if debtors else ()
+
+
 def _expired(view: View, after: bytes) -> Found:
     return _by_expiry(view, after, range(view.at_ms + 1))
 
@@ -374,6 +391,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _excursions,
     _quarantines,
     _claims,
+    _debts,
     _corrections,
     _expired,
     _verifications,

@@ -20,6 +20,7 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
+from ledger.supply.debts import unbacked
 from ledger.supply.naming import is_product, product_name
 from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
 from ledger.supply.usage import PIECE, measures, usable_until
@@ -138,7 +139,8 @@ def _lots(
         holds: tuple[Hold, ...] = ()
         if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
             holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
-        for unit, in_hand, free in measures(STOCKED.decode(raw), blocked.get(name)):
+        for unit, in_hand, unheld in measures(STOCKED.decode(raw), blocked.get(name)):
+            free = max(unheld - unbacked(reader, name, member), 0) if unit == lot.unit else unheld
             if in_hand:
                 row = (expires_ms, name, holds, in_hand, 0 if holds else free, free)
                 found.setdefault((lot.gtin, unit), []).append(row)

@@ -70,6 +70,7 @@ _FINDINGS: Final[Mapping[str, Finding]] = {
     **{f"supply.{hold}": Finding(hold, HOLDS[hold]) for hold in ORDER},
     "supply.held_inside": Finding("held_inside", "something inside is on quality hold"),
     "supply.not_enough": Finding("not_custodian", "you have no stock of this lot"),
+    "supply.unverified": Finding("not_custodian", "a sender shipped more of this lot than it had"),
     "supply.not_dispenser": Finding(
         "not_dispenser", "only hospitals, clinics and pharmacies can dispense"
     ),

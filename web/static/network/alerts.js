@@ -14,7 +14,7 @@ const EVERY_MS = 15_000;
 const BLOCKS_BACK = 1000;
 const ATTEMPTS_SHOWN = 50;
 const UNANNOUNCED = "shipment.unannounced";
-const CORRECTED = "shipment.corrected";
+const ABOUT_A_LOT = new Set(["shipment.corrected", "shipment.unbacked"]);
 const GOODS_SHOWN = 3;
 
 /** @param {PageProps} props */
@@ -114,7 +114,7 @@ function goodsAlert(session, { kind, subject, details }) {
   const text = t(`network.alerts.goods.${kind.replace(".", "_")}`);
   if (kind.startsWith("recall."))
     return { text, about: someOf(details), link: href("goods/recalls", { id: subject }) };
-  if (kind.startsWith("shipment.") && kind !== UNANNOUNCED && kind !== CORRECTED)
+  if (kind.startsWith("shipment.") && kind !== UNANNOUNCED && !ABOUT_A_LOT.has(kind))
     return { text, about: details.map((each) => session.nameOf(each)).join(" → ") };
   if (kind.startsWith("intake.")) {
     const [code] = details.slice(-1);
@@ -123,7 +123,7 @@ function goodsAlert(session, { kind, subject, details }) {
     return { text, about, link: href("goods/trace", { code }) };
   }
   const stock = href("goods/stock", { id: subject });
-  if (kind.startsWith("notice.") || kind === CORRECTED)
+  if (kind.startsWith("notice.") || ABOUT_A_LOT.has(kind))
     return { text, about: `${goodsName(subject)} · ${session.nameOf(details[0])}`, link: stock };
   if (kind === "stock.low") return { text, about: goodsName(subject), link: stock };
   const code = ["suspect", "verification"].includes(kind) ? details[0] : subject;

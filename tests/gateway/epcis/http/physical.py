@@ -40,9 +40,9 @@ class History:
     """Two lots of serialized packs in cases on a pallet, and two lots without serial numbers.
 
     Members deliver, return, repackage, sell and count them. The hospital also compounds them, sends
-    them to its ward and gives them to patients. Its staff scan the packs of one lot, and record the
-    other by lot. If the history `is_ambiguous`, they mix both ways, so that the events no longer
-    show whether two reports mean the same dose.
+    them to its ward and gives them to patients. Its staff record packs by serial number or by lot.
+    If the history `is_ambiguous`, they also administer straight from the store while the ward has
+    the same lot. Without serial numbers, that gives the same events as a dose from the ward.
     """
 
     def __init__(self, number: int, steps: int, *, is_ambiguous: bool = False) -> None:
@@ -167,9 +167,8 @@ class History:
         if not items and not amounts:
             return
         ways = [[TAKE_HOME], [{}, ADMINISTERING]]
-        on_ward = {lot for each in self._ward for lot in self._lots(*each)}
-        # No event says whether a dose without a serial number came from the store or the ward.
-        if self._is_ambiguous or on_ward.union(self.lots[:2]).isdisjoint(amounts):
+        alike = {lot for it in self._ward for lot in (it[1] if items else self._lots(*it))}
+        if self._is_ambiguous or alike.isdisjoint(self._lots(items, amounts)):
             ways.append([ADMINISTERING])
         self._treat(items, amounts, *rng.choice(ways))
 
@@ -180,7 +179,7 @@ class History:
         self._take_out(HOSPITAL, items, amounts)
         self._remove(items)
         lots = self._lots(items, amounts)
-        if not (rng.random() < 0.4 if self._is_ambiguous else self.lots[1] in lots):
+        if rng.random() >= 0.4:
             return items, amounts
         # An event that names only the lot cannot imply the unpacking of a pack.
         self.reports[first:] = [replace(each, implied=False) for each in self.reports[first:]]

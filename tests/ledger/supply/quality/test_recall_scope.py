@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EXPORT, SupplyCapture
+from ledger.schema.goods import EXPORT, HOLDING, SupplyCapture
 from ledger.schema.quality import RECALL_OVERFLOW
-from ledger.schema.stock import UNNAMED
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.naming import packaging_levels
@@ -182,9 +181,9 @@ def test_an_additive_named_by_lot_leaves_the_stock(chain: SupplyHarness) -> None
     assert chain.capture("hospital", first).ok
     assert chain.declare("hospital", first).ok
     assert chain.capture("hospital", second).ok
-    unnamed = UNNAMED.get(decoded(chain.state), "hospital", additive)
-    assert unnamed is not None
-    assert unnamed.counted == 1_000_000
+    holding = HOLDING.get(decoded(chain.state), additive, "hospital")
+    assert holding is not None
+    assert holding.unnamed == 1
     assert chain.submit("rival-admin", recall(additive)).ok
     assert chain.dispense("hospital", BAG).code == "supply.recalled"
 

@@ -1,0 +1,111 @@
+"""Keeps a member from passing on more of a lot than it got (ADR 0078).
+
+A late shipping can take goods that later events have used up, because they came back in between.
+Until that return is reported, the sender is in *debt*, and what it shipped is *unbacked*. Unbacked
+goods can move between members or be written off, but no one can use or export them. They are the
+last to leave each location. All quantities are in millionths of the lot's unit.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.schema.stock import DEBTS, DEBTS_MAX, Debt, DebtsEntry
+from ledger.state import EntryReader, Overlay
+from ledger.supply.cards import card_of, kept_by
+from ledger.supply.holdings import Moves, parts_of
+
+_UNUSED: Final = ("active", "decommissioned", "destroyed")
+
+
+def unbacked(state: EntryReader, lot: str, location: str) -> int:
+    """Returns how much of a lot at `location` is unbacked."""
+    entry = DEBTS.get(state, lot)
+    return sum([it.count for it in entry.debts if it.location == location]) if entry else 0
+
+
+class Debts:
+    """Updates the debts in one lot for moves that have been saved. `changes` has the amount that
+    each location gained or lost."""
+
+    def __init__(self, state: Overlay, lot: str, changes: Mapping[str, int], now_ms: int) -> None:
+        self._state = state
+        self._lot = lot
+        self._changes = changes
+        self._before = DEBTS.get(state, lot) or DebtsEntry(now_ms, ())
+        self._debts = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
+
+    def settle(self, borrower: str | None) -> None:
+        """Raises `Rejected` if the moves use unbacked goods, or if a member other than `borrower`
+        passes on goods for which there is only its own word."""
+        for location, change in self._changes.items():
+            if change < 0 and self._debts:
+                self._follow(location)
+        for member in dict.fromkeys(filter(None, map(_owner, self._changes))):
+            self._balance(member, may_borrow=member == borrower)
+        debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
+        if len(debts) > DEBTS_MAX:
+            raise _unverified()
+        if debts != self._before.debts:
+            entry = DebtsEntry(self._before.since_ms, debts)
+            DEBTS.put(self._state, self._lot, entry=entry if debts else None)
+
+    def _follow(self, source: str) -> None:
+        """Moves the unbacked goods that no longer fit at `source` to where the event put goods."""
+        here = [key for key in self._debts if key[1] == source]
+        left, _ = Moves().after(self._state, self._lot, source)
+        excess = min(self._total(here) - left, -self._changes[source])
+        # A count can move goods from one final status to another, so try the harmless ones first.
+        for target in sorted(self._changes, key=lambda it: parts_of(it)[2] not in _UNUSED):
+            for (debtor, _), part in self._take(here, min(excess, self._changes[target])):
+                if parts_of(target)[2] not in _UNUSED:
+                    raise _unverified()
+                self._debts[debtor, target] += part
+                excess -= part
+
+    def _balance(self, member: str, *, may_borrow: bool) -> None:
+        """Makes a member's debt equal to what it has passed on without having got it."""
+        card = card_of(self._state, member, self._lot)
+        if not (self._debts or card.unverified or card.barred):
+            return
+        held = [key for key in self._debts if _owner(key[1]) == member]
+        owed = [key for key in self._debts if key[0] == member]
+        own = kept_by(self._state, Moves(), member, self._lot) - self._total(held)
+        short = card.unverified + card.barred - own - self._total(owed)
+        self._take(owed, -short)
+        if short > 0:
+            ways = [it for it, gain in self._changes.items() if gain >= short and not _owner(it)]
+            if card.barred or not (may_borrow and ways):
+                raise _unverified()
+            self._debts[member, ways[0]] += short
+        # A debtor pays with the unbacked goods that it gets, so that a circle of debts cancels out.
+        self._debts -= Counter({key: self._debts[key] for key in held if key[0] == member})
+        for key in [key for key in self._debts if key[0] == member]:
+            for (debtor, _), part in self._take(held, self._debts[key]):
+                self._debts[key] -= part
+                if debtor != _owner(key[1]):
+                    self._debts[debtor, key[1]] += part
+
+    def _total(self, keys: list[tuple[str, str]]) -> int:
+        return sum([self._debts[key] for key in keys])
+
+    def _take(self, keys: list[tuple[str, str]], count: int) -> list[tuple[tuple[str, str], int]]:
+        """Deducts up to `count` from the debts `keys`, and returns the part of each."""
+        parts = []
+        for key in keys:
+            if (part := min(count, self._debts[key])) > 0:
+                self._debts[key] -= part
+                count -= part
+                parts.append((key, part))
+        return parts
+
+
+def _owner(location: str) -> str | None:
+    """Returns the member that has the goods at `location`, or None if they are in transit."""
+    member, receiver, _ = parts_of(location)
+    return member if receiver is None else None
+
+
+def _unverified() -> Rejected:
+    return Rejected("supply.unverified", "quantities")

@@ -1,0 +1,122 @@
+"""Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0078)."""
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from chain.block import OK
+from ledger.schema.goods import SupplyCapture
+from ledger.supply.queries import items
+from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.daily_use import Recent
+from node.api.routes.stock_list import stock_list
+from tests.ledger.harness import DictState
+from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
+
+MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
+ITEMS = {**{it: pack(it) for it in "abcd"}, "case": "urn:case"}
+Story = list[tuple[str, SupplyCapture]]
+
+
+def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story:
+    """Gives the hospital 10 bags, or packs a to d. Returns the events in `text`, dated in order."""
+    goods, packs = ("a b c d", map(pack, "abcd")) if serialized else ("10", ())
+    bags = () if serialized else quantities((lot(), 10, 0, ""))
+    assert chain.commission("manufacturer", *packs, quantities=bags, event_time_ms=0).ok
+    story = []
+    for index, line in enumerate(f"M shipping {goods} H, H receiving {goods}, {text}".split(", ")):
+        who, step, *words = line.split()
+        named = [ITEMS[each] for each in words if each in ITEMS]
+        fields: dict[str, Any] = {
+            "event_time_ms": chain.timestamp_ms - 100 + index,
+            "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
+            "receiver": MEMBERS.get(words[-1]),
+            "disposition": "returned" if "returned" in words else None,
+            "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
+            "may_wait": True,
+        }
+        if step == "packing":
+            event = chain.event("aggregation", "ADD", step, [], parent=named[0], **fields)
+        else:
+            event = chain.event("object", "OBSERVE", step, named, **fields)
+        story.append((MEMBERS[who], event))
+    assert all(chain.capture(*each).ok for each in story[:2])
+    return story[2:]
+
+
+def usable(chain: SupplyHarness, who: str) -> float:
+    rows = stock_list(chain.state, who, chain.timestamp_ms, Recent(0, 0, False, {}))
+    return sum(each.usable for each in rows if each.id != each.group)
+
+
+def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:
+    found = alerts(chain.state, who, chain.timestamp_ms, 99).alerts
+    return [it for each in found if each.kind == "shipment.unbacked" for it in each.details]
+
+
+@pytest.mark.parametrize(
+    ("serialized", "text", "left"),
+    [
+        (False, "H shipping 10 W, W shipping 10 H, H receiving 10, H dispensing 10", 0),
+        (False, "H shipping 10 W, W shipping 10 H, H receiving 10, H shipping 9 P", 1),
+        (False, "H dispensing 10, H receiving 8 returned, H shipping 7 P", 1),
+        (False, "H packing case 8, H shipping 7 P", 3),
+        (
+            False,
+            "H packing case 8, H shipping case W, W shipping 8 H, H receiving 8, H shipping 7 P",
+            3,
+        ),
+        (True, "H retail_selling a, H administering 1", 2),
+        (True, "H administering 1, H dispensing 1, H dispensing a", 1),
+        (True, "H dispensing a, H administering 1, H dispensing 1, H administering b", 2),
+        (True, "H dispensing 1, H dispensing a, H administering a", 2),
+        (True, "H dispensing a, H administering 1, H administering a", 2),
+        (True, "H retail_selling 1, H dispensing 1, H administering 1, H receiving 1 returned", 3),
+    ],
+)
+def test_every_order_gives_the_true_stock(
+    chain: SupplyHarness, serialized: bool, text: str, left: int
+) -> None:
+    story, results = begin(chain, text, serialized=serialized), []
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        holders = items.holders(chain.state, lot(), limit=9)
+        results.append([(place, it.pieces, it.amount) for place, it in holders])
+        found = len(waiting), results[-1], debtors(chain), usable(chain, "hospital")
+        assert found == (0, results[0], [], left), [story.index(it) for it in order]
+
+
+@pytest.mark.parametrize(
+    "way",
+    ["H shipping 10 P", "H packing case 10, H shipping case P", "H shipping 10 M, M shipping 10 P"],
+)
+@pytest.mark.parametrize("use", ["P dispensing 1", "P administering 1", "P shipping 1 outside"])
+def test_goods_that_are_sold_twice_cannot_be_used(chain: SupplyHarness, way: str, use: str) -> None:
+    goods = "case" if "case" in way else "10"
+    text = f"{way}, P receiving {goods}, H shipping 10 W, W receiving 10, {use}, P destroying 10"
+    *backdated, sale, receipt, using, destroying = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (sale, receipt, *backdated))
+    assert (usable(chain, "wholesaler"), usable(chain, "pharmacy")) == (10, 0)
+    assert chain.capture(*using).code == "supply.unverified"
+    assert chain.capture(*destroying) == OK
+    assert (debtors(chain, "pharmacy"), debtors(chain, "wholesaler")) == (["hospital"], [])
+
+
+def test_unbacked_goods_do_not_block_a_real_delivery(chain: SupplyHarness) -> None:
+    text = "H shipping 10 P, H shipping 10 W, W shipping 4 P, P dispensing 4, P dispensing 1"
+    backdated, sale, delivery, dose, extra = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (sale, backdated, delivery, dose))
+    assert chain.capture(*extra).code == "supply.unverified"
+
+
+def test_an_overdraft_is_limited_and_reversible(chain: SupplyHarness) -> None:
+    too_much, late, sale = begin(chain, "H shipping 11 P, H shipping 10 P, H shipping 10 W")
+    assert chain.capture(*sale) == OK
+    before = items.holders(chain.state, lot(), limit=9)
+    assert chain.capture(*too_much).code == "supply.not_enough"
+    assert chain.capture(*late) == chain.declare(*late) == OK
+    assert (items.holders(chain.state, lot(), limit=9), debtors(chain)) == (before, [])
