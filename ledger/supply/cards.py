@@ -83,11 +83,15 @@ def doubtful_loss(state: Overlay, member: str, lot: str, at_ms: int) -> int:
     return card.lost if at_ms < (balance.counted_ms or 0) or count > balance.stock else 0
 
 
-def stock_before_later(card: CardEntry, at_ms: int) -> int:
-    """Returns the stock at `at_ms` if the card has later lines and reaches back that far, or -1."""
-    earlier = [each for each in card.lines if each.at_ms <= at_ms]
-    is_late = len(earlier) < len(card.lines) and at_ms > card.opening.at_ms
-    return balance_of(card.opening, earlier).stock if is_late else -1
+def past_stock(card: CardEntry, at_ms: int) -> int:
+    """Returns the most stock that there can have been at `at_ms`, or -1 if the card has no later
+    lines or does not reach back that far."""
+    later = [each for each in card.lines if each.at_ms > at_ms]
+    if not later or at_ms <= card.opening.at_ms:
+        return -1
+    # A later receipt may have drawn on an earlier delivery, because its own was still missing.
+    received = sum([max(each.change, 0) for each in later])
+    return balance_of(card.opening, card.lines[: -len(later)]).stock + received
 
 
 def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:

@@ -440,7 +440,7 @@ class EventContext:
         for (member, lot), card in self.cards.items():
             is_own = member == self.organization
             is_new = is_own and not self.action.declares_error
-            had = cards.stock_before_later(card, self.action.event_time_ms) if is_new else -1
+            had = cards.past_stock(card, self.action.event_time_ms) if is_new else -1
             cards.post(self.state, self.moves, member, lot, card, self.at_ms, had)
             changes.setdefault(lot, {})[member] = 0
             if is_own and cards.card_of(self.state, member, lot).unverified:

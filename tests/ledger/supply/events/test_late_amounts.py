@@ -120,3 +120,10 @@ def test_an_overdraft_is_limited_and_reversible(chain: SupplyHarness) -> None:
     assert chain.capture(*too_much).code == "supply.not_enough"
     assert chain.capture(*late) == chain.declare(*late) == OK
     assert (items.holders(chain.state, lot(), limit=9), debtors(chain)) == (before, [])
+
+
+def test_a_later_receipt_may_take_an_earlier_delivery(chain: SupplyHarness) -> None:
+    trips = "H shipping 10 P, P receiving 10, P shipping 10 H, H shipping 4 P"
+    story = begin(chain, f"{trips}, P receiving 4, P dispensing 4")
+    assert [chain.capture(*story[at]) for at in (0, 4, 5, 2, 3, 1)] == [OK] * 6
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
