@@ -17,6 +17,7 @@ from cli.dev.sample_stock import CASES, SCARCE
 from cli.dev.samples import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.supply_fields import PRODUCT_NAME_MAX
+from ledger.supply.quality.recalls import RELEASED_MAX
 from testnet.goods import events
 from testnet.goods import names as goods
 from tests.support.waiting import until
@@ -686,3 +687,21 @@ def test_receives_the_cases_of_a_late_delivery_with_their_last_packs(
     page.get_by_role("link", name=hostile).click()
     shows(page, "Lot V1")
     expect_to_fit(page)
+
+
+def test_lifts_a_recall_of_many_packs_without_reading_it_after_each_step(
+    consortium: Consortium, devices: Devices
+) -> None:
+    gtin = goods.gtin(10_910)
+    consortium.do(MANUFACTURER, "supply", "product", "register", gtin)
+    packs = [f"(01){gtin}(21){number}" for number in range(3 * RELEASED_MAX + 1)]
+    command = MANUFACTURER, "supply", "recall"
+    recall = consortium.do(*command, "open", *packs, "--class", "I", "--yes")["recall"]
+    page, urls = devices.open(MANUFACTURER, f"goods/recalls?id={recall}"), []
+    page.get_by_text("End this recall").click()
+    page.get_by_label("It was a mistake").check()
+    page.on("request", lambda request: urls.append(request.url))
+    click(page, "Close the recall")
+    expect(page.get_by_text("End this recall")).to_have_count(0)
+    assert consortium.do(*command, "show", recall)["recall"]["unreleased"] == 0
+    assert sum(each.endswith(f"/v1/recalls/{recall}") for each in urls) == 2
