@@ -146,6 +146,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     _print(
         found,
         f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
+        "A backup has no waiting supply chain events, so send those again once the node runs.\n"
         f"Next: medlock run --dir {path}",
     )
 

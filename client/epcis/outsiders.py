@@ -126,6 +126,8 @@ def addressed(
             receiver = None  # The capture will fail, and its recording must be private too.
         if each.vouched and receiver != member:
             cause = "the file ships goods to a GLN that your organization has not registered"
+            if not event.destinations:
+                cause = "the shipping names no destination; ask the supplier to add your GLN"
             raise _refused(each, "intake.not_for_you", "destinationList", cause)
         if receiver is None:
             found[position] = replace(each, visibility="parties", is_export=True)

@@ -4,12 +4,15 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, REMARK, EventEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import latest
 
+LATE_MS: Final = 3 * DAY_MS
+"""For how long after an event was recorded an earlier one can still be put before it."""
 LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
 READS_MAX: Final = 32_768

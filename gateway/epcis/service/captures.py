@@ -13,6 +13,7 @@ from functools import cache, partial
 from hashlib import sha256
 from itertools import count
 from typing import Final, TypeVar
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
@@ -89,12 +90,13 @@ class Captures:
         self._has_waiting = asyncio.Event()
         self._claims = Claims()
         self._numbers = count(1)
+        self._running = WeakValueDictionary[bytes, Progress]()
 
     async def resume(self, unfinished: Sequence[Job]) -> None:
         """Queues the capture jobs that were unfinished at the last shutdown."""
         for job in unfinished:
             if job.waits:
-                progress = Progress(job, is_tried=True)
+                progress = self._running[job.id] = Progress(job, is_tried=True)
                 for events, wait in zip(job.batches, job.waits, strict=True):
                     self.waiting.put(await self._batch(progress, events), wait)
                 continue
@@ -198,6 +200,14 @@ class Captures:
                     return progress.snapshot(job.created_ms)
         return None
 
+    def current(self, stored: Job) -> Job:
+        """Returns a `stored` job with its latest counts, which are saved only after each pass over
+        its events. The job shows as finished only once that is saved."""
+        progress = self._running.get(stored.id)
+        if progress is None or not stored.running:
+            return stored
+        return replace(progress.job, waits=tuple(progress.waiting.values()) if stored.waits else ())
+
     def usage(self) -> Usage:
         return self._quota.usage("capture jobs", Producer.CALLERS)
 
@@ -210,7 +220,7 @@ class Captures:
                 tasks.create_task(self._run_job(job), name="capture job")
 
     async def _run_job(self, job: Job) -> None:
-        progress = Progress(job)
+        progress = self._running[job.id] = Progress(job)
         async with self._caller_locks.setdefault(job.caller, asyncio.Lock()):
             for events in job.batches:
                 batch = await self._batch(progress, events)

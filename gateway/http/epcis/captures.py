@@ -66,7 +66,8 @@ async def jobs(context: RequestContext) -> web.Response:
     last = more[0] if len(more) == 2 else None
     place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
     headers = tokens.next_link(context, place)
-    documents: list[Value] = [each.document() for each in rest[:page]]
+    current = context.supply.captures.current
+    documents: list[Value] = [current(each).document() for each in rest[:page]]
     return json_response(context, documents, headers=headers)
 
 
@@ -82,6 +83,7 @@ async def job(context: RequestContext) -> web.Response:
     found = await context.in_thread(lambda: store.get(context.caller, name))
     if found is None:
         raise not_found("capture_job", "path.captureID")
+    found = context.supply.captures.current(found)
     headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
     return json_response(context, found.document(), headers=headers)
 

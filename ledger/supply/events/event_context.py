@@ -59,6 +59,7 @@ from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
+from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import Timeline
 
@@ -92,6 +93,7 @@ class EventContext:
         "moves",
         "now_ms",
         "number",
+        "onsets",
         "organization",
         "overdrawn",
         "passed",
@@ -118,6 +120,7 @@ class EventContext:
         self.at_ms = min(action.event_time_ms, self.now_ms)
         """When the event happened, which cannot be in the future."""
         self.timeline = Timeline(self.state)
+        self.onsets = Onsets(request, action, rule.effect)
         self.is_late = False
         """Whether the event was put before later ones (`ledger.supply.events.late`)."""
         self.borrowed: str | None = None
@@ -355,8 +358,8 @@ class EventContext:
 
     def _check_free(self, item: str, entry: ItemEntry) -> None:
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
-        if entry.holds:
-            found = [holds_in(entry.holds)[0], of_lot]
+        if entry.holds and (own := self._first_hold(item, holds_in(entry.holds))):
+            found = [own, of_lot]
             reject_for_hold(min((each for each in found if each is not None), key=ORDER.index))
         if entry.uses and self.rule.effect == "ship":
             raise Rejected("supply.in_use")
@@ -366,7 +369,7 @@ class EventContext:
             container = self.container(item)
             for content in container.contents:
                 self.check_class(content.item_class, origin=origin_of(entry) or None)
-            if container.held:
+            if container.held and not self.onsets.passes_contents:
                 raise Rejected("supply.held_inside")
 
     def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
@@ -389,8 +392,12 @@ class EventContext:
             is_given = self.rule.who == "dispenser"
             at_ms = self.at_ms if is_given else max(self.at_ms, self.now_ms - DAY_MS)
             holds = holds_of_class(self.state, item_class, at_ms, origin, self.organization)
-            self._class_holds[item_class, origin] = holds[0] if holds else None
+            self._class_holds[item_class, origin] = self._first_hold(item_class, holds)
         return self._class_holds[item_class, origin]
+
+    def _first_hold(self, name: str, holds: tuple[Hold, ...]) -> Hold | None:
+        """Returns the first of the `holds` on an item or lot that stops this event, or None."""
+        return next((each for each in holds if not self.onsets.passes(name, each)), None)
 
     def touch_containers(self, containers: Iterable[str]) -> None:
         """Notes that the event updates `containers`. Rejects the event if it has now updated too

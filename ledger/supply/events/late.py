@@ -12,7 +12,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import DAY_MS
 from ledger.schema.goods import ITEM, REMARK, RemarkEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.event_context import EventContext
@@ -21,10 +20,8 @@ from ledger.supply.events.relocating import Place, overtaken, relocate
 from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import names_in
 from ledger.supply.quality.roles import may_hold
-from ledger.supply.timeline import Move
+from ledger.supply.timeline import LATE_MS, Move
 
-LATE_MS: Final = 3 * DAY_MS
-"""For how long after an event was recorded an earlier one can still be put before it."""
 _ORDERED: Final = ("pack", "unpack", "ship", "receive", "accept", "finish", "use", "transform")
 _RECEIPTS: Final = ("receive", "accept")
 

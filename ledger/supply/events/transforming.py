@@ -1,6 +1,7 @@
 """Consumes inputs and commissions outputs (EPCIS 2.0 transformation events).
 
 Inputs on quality hold are rejected, so that recalled goods cannot be turned into unrecalled ones.
+If the event happened before a recall, its outputs are recalled instead.
 Outputs with a GTIN must be the organization's own products. The ratio of inputs to outputs is not
 checked, because the units of different products are not comparable.
 
@@ -52,7 +53,10 @@ def transform(context: EventContext) -> None:
     if made and action.transformation is not None:
         shared = shared_lot(context.organization, action.transformation)
         context.check_class(shared, "transformation")
-    _link(context, used, made + _recorded_lots(context), 1)
+    made += _recorded_lots(context)
+    _link(context, used, made, 1)
+    if context.onsets.recalled:
+        _extend_recalls(context, list(context.onsets.recalled), made)
 
 
 def reverse_transformation(context: EventContext) -> None:
@@ -101,7 +105,12 @@ def record(context: EventContext) -> None:
         LOT.put(context.state, lot, entry=lot_or_new(context.request, lot))
     RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry(tuple(used), tuple(made)))
     _link(context, used, made, 1)
-    sources = [*used, *filter(is_pack, names_in(action.items))]
+    _extend_recalls(context, [*used, *filter(is_pack, names_in(action.items))], made)
+
+
+def _extend_recalls(context: EventContext, sources: list[str], made: list[str]) -> None:
+    """Extends the recalls of the input packs and lots in `sources` to the output lots `made`."""
+    action = context.action
     if action.transformation is not None:
         shared = [shared_lot(context.organization, action.transformation)]
         recall_outputs(context.request, sources, shared)

@@ -13,20 +13,13 @@ from typing import Final, NamedTuple
 from chain.block import Result
 from ledger.actions import Action
 from ledger.schema.goods import SupplyCapture
-from ledger.schema.quality import (
-    EXCURSION,
-    QUARANTINE,
-    RECALL,
-    RECALLED_PACK,
-    SUSPECT_HOLD,
-    SUSPICION,
-)
 from ledger.schema.stock import CORRECTED
 from ledger.state import DecodedState, Overlay
-from ledger.supply.custody import class_holds, custody_of, origin_at
+from ledger.supply.custody import ORDER, custody_of
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
-from ledger.supply.naming import is_class, subjects_at, wider_class
+from ledger.supply.naming import subjects_at, wider_class
 from ledger.supply.quality.holds import HOLD_CODES
+from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -147,24 +140,5 @@ def may_predate_hold(
     for found in filter(None, [custody_of(state, each) for each in names]):
         names |= {*found.containers, *classes_in(state, found.item, found.entry)}
     names |= {wider_class(each) for each in names}
-    return all(action.event_time_ms < at for it in names for at in _held_since(state, member, it))
-
-
-def _held_since(state: DecodedState, member: str, name: str) -> Iterator[int]:
-    """Yields the start of each dated hold on an item, or on `member`'s part of a lot or product."""
-    if is_class(name):
-        holds = class_holds(state, name, origin_at(state, name, member), member)
-        recalls = holds.recalls
-        if holds.expires_ms is not None:
-            yield holds.expires_ms
-    else:
-        recalls = pack.recalls if (pack := RECALLED_PACK.get(state, name)) else ()
-    yield from (it.opened_ms for each in recalls if (it := RECALL.get(state, each.recall)))
-    for _, placed in Overlay(state).scan(QUARANTINE.prefix_for(name), QUARANTINE):
-        if placed.right != "custodian" or placed.organization == member or not is_class(name):
-            yield placed.placed_ms
-    if (excursion := EXCURSION.get(state, name)) and excursion.disposal is None:
-        yield excursion.since_ms
-    report, cleared = SUSPECT_HOLD.get(state, name), SUSPICION.get(state, name)
-    if report and (cleared is None or cleared.cleared <= report.cleared):
-        yield report.reported_ms
+    starts = (held_since(Overlay(state), member, it, kind) for it in names for kind in ORDER)
+    return all(action.event_time_ms < at_ms for each in starts for at_ms in each)

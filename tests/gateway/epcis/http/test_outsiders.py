@@ -193,7 +193,8 @@ async def test_an_export_is_sealed_and_comes_back_only_from_its_customer(market:
     await market.settled()
     assert CUSTOMER not in json.dumps(events_in(await market.third.get("/events")))
     recall = await market.recall(f"01/{PRODUCT}")
-    late = await a.capture(outsiders.sale("manufacturer", []) | some(1))
+    afterward = {"eventTime": "2023-11-14T22:18:00Z"}
+    late = await a.capture(outsiders.sale("manufacturer", []) | some(1) | afterward)
     assert [(it["code"], it["recorded"]) for it in late["errors"]] == [("supply.recalled", True)]
     found = await get(a, f"/v1/recalls/{recall}/dispensings", to="outside")
     assert [each["cautions"] for each in found["items"]] == [["refused"], [], [], [], ["refused"]]

@@ -1,5 +1,6 @@
 """Tests of events that reach a gateway before the events that they depend on."""
 
+import asyncio
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -318,3 +319,23 @@ async def test_count_of_serialized_packs_waits_until_it_agrees(market: Market) -
     assert counted.status == 202
     await give(market, "Ann", given(ONE))
     assert (await errors(market, counted), await stock(market)) == ([], [(2, 0)])
+
+
+async def test_job_shows_its_progress_while_it_drains(market: Market) -> None:
+    await make(market)
+    sent = [events.receiving(B, [each], AT_MS + 2) for each in PACKS]
+    job = await market.b.capture(*sent, behaviour="proceed")
+
+    async def has_progressed() -> bool:
+        (listed,) = (await market.b.get("/capture")).document
+        shown = (await market.b.get(f"/capture/{job['captureID']}")).document
+        return all((it["eventsCaptured"], len(it["waiting"])) == (2, 1) for it in (listed, shown))
+
+    captures = market.b.hospital.gateway.supply.captures
+    batches = captures.waiting.in_order()
+    # A long pass over the waiting events saves their job only at its end.
+    async with batches[0].progress.saving:
+        await ship(market, ONE, TWO)
+        draining = asyncio.create_task(captures.retry(batches))
+        await async_until(has_progressed)
+    await draining

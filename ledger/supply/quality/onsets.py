@@ -1,0 +1,91 @@
+"""Finds out when quality holds began, and whether a late event happened before that.
+
+An event's time is only its sender's word. An event may therefore pass a later hold only if that
+hold follows the goods: any hold goes along with a shipment to a member, but only a recall reaches
+outside customers and the outputs of a transformation.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from chain.types import MINUTE_MS
+from ledger.request import Request
+from ledger.schema.goods import SupplyCapture
+from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
+from ledger.schema.supply_fields import Hold
+from ledger.state import Overlay
+from ledger.supply.custody import active_recalls, class_holds, origin_at
+from ledger.supply.naming import is_class, wider_class
+from ledger.supply.quality.classes import recalls_on
+from ledger.supply.timeline import LATE_MS
+
+_QUARANTINED_MAX: Final = 4
+"""How many quarantined items and lots one event can pass. Each of them costs a scan."""
+_DEPARTURE_MS: Final = 10 * MINUTE_MS
+"""After this time, the rejection of a shipping can no longer stop the goods."""
+
+
+def held_since(state: Overlay, member: str, name: str, hold: Hold) -> Iterator[int]:
+    """Yields the start of each `hold` on an item, or on `member`'s part of a lot or product. A hold
+    that an event placed, or that an item inherited, has no date."""
+    holds = None
+    if is_class(name):
+        holds = class_holds(state, name, origin_at(state, name, member), member)
+    if hold == "recalled":
+        recalls = holds.recalls if holds else active_recalls(state, recalls_on(state, name))
+        yield from (it.opened_ms for each in recalls if (it := RECALL.get(state, each.recall)))
+    elif hold == "expired" and holds and holds.expires_ms is not None:
+        yield holds.expires_ms
+    elif hold == "quarantined":
+        for _, placed in state.scan(QUARANTINE.prefix_for(name), QUARANTINE):
+            if placed.right != "custodian" or placed.organization == member or not holds:
+                yield placed.placed_ms
+    elif hold == "excursion" and (found := EXCURSION.get(state, name)) and found.disposal is None:
+        yield found.since_ms
+    elif hold == "suspect" and (report := SUSPECT_HOLD.get(state, name)):
+        cleared = SUSPICION.get(state, name)
+        if cleared is None or cleared.cleared <= report.cleared:
+            yield report.reported_ms
+
+
+class Onsets:
+    """Decides which quality holds began too late to reject one event, whose kind is `effect`."""
+
+    def __init__(self, request: Request, action: SupplyCapture, effect: str) -> None:
+        self._request = request
+        self._at_ms = action.event_time_ms
+        self._transforms = effect == "transform"
+        age_ms = request.block.timestamp_ms - self._at_ms
+        self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
+        self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
+        self._scans = 0
+        self.passes_contents = self._keeps_holds and age_ms > _DEPARTURE_MS
+        """Whether the event passes holds on packed items, which a container only counts."""
+        self.recalled: dict[str, None] = {}
+        """The packs and lots whose recalls the event has passed."""
+
+    def passes(self, name: str, hold: Hold) -> bool:
+        """Returns whether the event may move the item or lot `name` in spite of `hold`."""
+        self._scans += hold == "quarantined"
+        if not self._may_pass or hold == "expired" or self._scans > _QUARANTINED_MAX:
+            return False
+        if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
+            return False
+        state, member = self._request.state, self._request.member
+        names = (name, wider_class(name)) if is_class(name) else (name,)
+        starts = [at_ms for each in names for at_ms in held_since(state, member, each, hold)]
+        if not starts or min(starts) <= self._at_ms:
+            return False
+        if hold == "recalled":
+            self.recalled[name] = None
+        return True
+
+    def _recalls_follow(self, name: str) -> bool:
+        state = self._request.state
+        for mark in active_recalls(state, recalls_on(state, name)):
+            # Once a quantity has moved, the ledger no longer knows which importer brought it in.
+            if mark.voucher is not None and not mark.sole:
+                return False
+            if self._transforms and not ((it := RECALL.get(state, mark.recall)) and it.outcomes):
+                return False
+        return True

@@ -1,0 +1,132 @@
+"""Events that happened before a recall or quality hold, but are captured after it."""
+
+from typing import Any
+
+import pytest
+
+from chain.ownership import owned
+from chain.types import DAY_MS, MINUTE_MS
+from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.quality import QuarantinePlace, RecallOpen
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
+from tests.support import outsiders
+
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
+LOT, CASE, BAG = names.lot(PRODUCT, "L1"), names.sscc(1, B), "https://hospital.example/bag/1"
+ONE, TWO = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(2)]
+
+
+async def deliver(market: Market) -> int:
+    """Gives the hospital two packs, five days ago. Returns the time an hour ago."""
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    at_ms = now_ms - 5 * DAY_MS
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", "2041-06-30", at_ms),
+        events.shipping("manufacturer", PACKS, B, at_ms + 1),
+    )
+    await market.b.captured(events.receiving(B, PACKS, at_ms + 2))
+    return now_ms - 60 * MINUTE_MS
+
+
+async def hold(market: Market, kind: str, subject: str) -> None:
+    member = market.harness.b if kind == "own quarantine" else market.harness.a
+    sender = member.staff["administrator"]
+    if kind == "recall":
+        await market.recall(subject)
+    elif kind == "recall without derived goods":
+        name = owned(bytes(16), sender.principal)
+        await market.harness.submit(sender, RecallOpen(name, (subject,), False, "I", None))
+    else:
+        await market.harness.submit(sender, QuarantinePlace(subject, "other", None))
+
+
+async def read(client: EpcisClient, path: str) -> Any:
+    return (await client.get(f"{client.hospital.runner.url}/v1/{path}")).document
+
+
+async def stock(client: EpcisClient) -> list[tuple[int, int]]:
+    return [(each["usable"], each["held"]) for each in (await read(client, "stock"))["rows"]]
+
+
+async def send(client: EpcisClient, event: dict[str, Any], **headers: str) -> Any:
+    reply = await client.post("/events", document(event), headers=headers)
+    return reply.status if reply.status < 300 else problem(reply)["code"]
+
+
+def mixing(at_ms: int, **fields: Any) -> dict[str, Any]:
+    timed = events.receiving(B, [], at_ms)
+    event = {name: timed[name] for name in ("eventTime", "eventTimeZoneOffset")}
+    return event | {"type": "TransformationEvent", **fields}
+
+
+def sale(at_ms: int) -> dict[str, Any]:
+    return events.shipping(B, [TWO], B, at_ms) | outsiders.party("destination", outsiders.CUSTOMER)
+
+
+@pytest.mark.parametrize("shipped", [ONE, CASE])
+@pytest.mark.parametrize("subject", [LOT, ONE])
+@pytest.mark.parametrize("kind", ["recall", "quarantine", "own quarantine"])
+async def test_goods_arrive_on_hold(market: Market, kind: str, subject: str, shipped: str) -> None:
+    at_ms = await deliver(market)
+    receipt = events.receiving(THIRD, [shipped], at_ms + 2) | {"disposition": "available"}
+    assert await send(market.third, receipt) == 202
+    await hold(market, kind, subject)
+    if shipped == CASE:
+        assert await send(market.b, events.packing(B, CASE, [ONE], at_ms)) == 201
+    assert await send(market.b, events.shipping(B, [shipped], THIRD, at_ms + 1)) == 201
+    await market.pass_grace_period()
+    assert await stock(market.third) == [(0, 1)]
+    page = await read(market.third, "supply/alerts")
+    assert page["attempts"] == []
+    assert any("recall" in each["kind"] for each in page["alerts"]) == (kind == "recall")
+
+
+async def test_a_quantity_arrives_on_hold(market: Market) -> None:
+    at_ms, lot = await deliver(market), names.lot(PRODUCT, "L2")
+    await market.a.captured(events.making("manufacturer", lot, "9", "", "2041-06-30", at_ms))
+    await market.recall(lot)
+    shipping = events.shipping_of_amount("manufacturer", lot, "4", "", THIRD, at_ms + 1)
+    await market.a.captured(shipping)
+    receipt = events.receiving(THIRD, [], at_ms + 2) | {"quantityList": shipping["quantityList"]}
+    await market.third.captured(receipt)
+    assert (await stock(market.a), await stock(market.third)) == ([(0, 5)], [(0, 4)])
+
+
+@pytest.mark.parametrize("order", ["both", "input output", "output input"])
+@pytest.mark.parametrize("scope", [[LOT], PACKS])
+async def test_a_recall_follows_what_was_mixed_or_sold(
+    market: Market, scope: list[str], order: str
+) -> None:
+    at_ms = await deliver(market)
+    recall = await market.recall(*scope)
+    used, made = {"inputEPCList": [names.link(ONE)]}, {"outputEPCList": [BAG]}
+    batch = {"transformationID": "urn:example:batch:1"}
+    parts: Any = {"both": used | made, "input": used | batch, "output": made | batch}
+    for each in order.split():
+        assert await send(market.b, mixing(at_ms, **parts[each])) == 201
+    assert await send(market.b, sale(at_ms)) == 201
+    given = events.dispensing(B, [], at_ms + 1) | {"epcList": [BAG]}
+    assert await send(market.b, given, **{"Medlock-Patient": "Ann"}) == "supply.recalled"
+    assert [each["patient"] for each in await market.patients(recall, ["Ann"])] == ["Ann"]
+    assert len((await read(market.b, f"recalls/{recall}/dispensings?to=outside"))["items"]) == 1
+    assert [market.item(each).status for each in PACKS] == ["consumed", "exported"]
+
+
+@pytest.mark.parametrize("subject", [LOT, TWO])
+@pytest.mark.parametrize("kind", ["quarantine", "recall without derived goods"])
+async def test_backdating_sheds_no_hold(market: Market, kind: str, subject: str) -> None:
+    at_ms = await deliver(market)
+    await market.recall(LOT)
+    await hold(market, kind, subject)
+    refused = [
+        mixing(at_ms, inputEPCList=[names.link(TWO)], outputEPCList=[BAG]),
+        events.shipping(B, [TWO], THIRD, at_ms - 3 * DAY_MS),
+        events.shipping(B, [TWO], THIRD, at_ms + 65 * MINUTE_MS),
+    ]
+    for each in refused + [sale(at_ms)] * (kind == "quarantine"):
+        assert await send(market.b, each) in {"supply.recalled", "supply.quarantined"}
+    assert await stock(market.b) == [(0, 2)]
