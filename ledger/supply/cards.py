@@ -90,7 +90,7 @@ def past_stock(card: CardEntry, at_ms: int) -> int:
     if not later or at_ms <= card.opening.at_ms:
         return -1
     # A later receipt may have drawn on an earlier delivery, because its own was still missing.
-    received = sum([max(each.change, 0) for each in later])
+    received = sum([max(each.change, each.implied) for each in later])
     return balance_of(card.opening, card.lines[: -len(later)]).stock + received
 
 

@@ -122,8 +122,11 @@ def test_an_overdraft_is_limited_and_reversible(chain: SupplyHarness) -> None:
     assert (items.holders(chain.state, lot(), limit=9), debtors(chain)) == (before, [])
 
 
-def test_a_later_receipt_may_take_an_earlier_delivery(chain: SupplyHarness) -> None:
+@pytest.mark.parametrize("order", [(0, 4, 5, 2, 3, 1), (0, 5, 2, 3, 1, 4)])
+def test_a_later_receipt_may_take_an_earlier_delivery(
+    chain: SupplyHarness, order: tuple[int, ...]
+) -> None:
     trips = "H shipping 10 P, P receiving 10, P shipping 10 H, H shipping 4 P"
     story = begin(chain, f"{trips}, P receiving 4, P dispensing 4")
-    assert [chain.capture(*story[at]) for at in (0, 4, 5, 2, 3, 1)] == [OK] * 6
+    assert [chain.capture(*story[at]) for at in order] == [OK] * 6
     assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
