@@ -63,6 +63,11 @@ class Debts:
                     raise _unverified()
                 self._debts[debtor, target] += part
                 excess -= part
+        # Goods that cancel a member's unverified surplus arrive without raising its stock.
+        sender, receiver, _ = parts_of(source)
+        if receiver is not None:
+            for (debtor, _), part in self._take(here, excess):
+                self._debts[debtor, receiver if receiver in self._changes else sender] += part
 
     def _balance(self, member: str, *, may_borrow: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""

@@ -130,3 +130,11 @@ def test_a_later_receipt_may_take_an_earlier_delivery(
     story = begin(chain, f"{trips}, P receiving 4, P dispensing 4")
     assert [chain.capture(*story[at]) for at in order] == [OK] * 6
     assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
+
+
+def test_reversing_one_overdraft_does_not_back_another(chain: SupplyHarness) -> None:
+    text = "H shipping 1 W, H shipping 1 P, H shipping 10 P, P dispensing 10, P dispensing 1"
+    decoy, copy, genuine, given, extra = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (genuine, copy, given, decoy))
+    assert chain.declare(*decoy) == OK
+    assert chain.capture(*extra).code == "supply.unverified"
