@@ -40,6 +40,8 @@ def overtaken() -> Rejected:
 
 def relocate(context: EventContext, item: str, source: Place, target: Place) -> None:
     """Moves `item` and its contents from `source`, where it is now, to `target`."""
+    if target.packed and custody(context, target.packed.container).outermost == item:
+        raise overtaken()  # The item would contain itself.
     entry, goods = context.known(item), Tally()
     context.tally(item, entry, goods)
     assert context.state.meter is not None, "only events move goods"

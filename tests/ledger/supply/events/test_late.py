@@ -147,6 +147,14 @@ def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, u
     assert goods(chain)[0] != before
 
 
+def test_backdating_cannot_put_a_container_inside_itself(chain: SupplyHarness) -> None:
+    (late,) = begin(chain, "M packing case pallet")
+    attaching = chain.event("association", "ADD", "x", [ITEMS["case"]], parent=ITEMS["pallet"])
+    assert chain.pack("manufacturer", ITEMS["case"], pack("c")) == OK
+    assert chain.capture("manufacturer", attaching) == OK
+    assert chain.capture(*late).code == "supply.overtaken"
+
+
 def test_a_tote_that_came_back_is_emptied_and_filled_by_one_event(chain: SupplyHarness) -> None:
     text = "M shipping case outside, M packing case c, M shipping c P, M shipping case H"
     *first, late, last = begin(chain, text)
