@@ -478,6 +478,7 @@ class ContainerEntry(Record, frozen=True):
     - `opened`: the event number of the latest implied unpacking, in which an event used something
       inside without reporting that it was unpacked, or 0 if there was none
     - `scanned_ms`: the latest time at which an item inside was received or observed
+    - `received_by`: the member that received the item then, or None for an observation
     """
 
     generation: Unsigned
@@ -494,6 +495,7 @@ class ContainerEntry(Record, frozen=True):
     blocked: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
     opened: EventNumber = 0
     scanned_ms: Milliseconds = 0
+    received_by: MemberId | None = None
 
     def emptied(self) -> "ContainerEntry":
         """Returns a copy of this entry that has no contents and counts one more emptying."""

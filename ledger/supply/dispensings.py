@@ -54,8 +54,12 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
 def _with_passed(context: EventContext, given: Tally) -> Tally:
     """Returns `given` and the items that a late event gave without moving them."""
     found = Tally(given.contents())
-    for item in context.passed if context.rule.who == "dispenser" else ():
-        context.tally(item, context.known(item), found)
+    is_given = context.rule.who == "dispenser" or is_export(context.action)
+    for item in context.passed if is_given else ():
+        entry = context.known(item)
+        context.tally(item, entry, found)
+        if entry.contains and is_export(context.action):
+            found.count(ANY_GOODS)  # The container may have held other goods at that time.
     context.check_lots(len(found.classes()) - len(given.classes()))
     return found
 

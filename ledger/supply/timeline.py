@@ -1,6 +1,7 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
@@ -32,7 +33,8 @@ class Move(NamedTuple):
     container: str | None
     recorded_ms: int
     is_return: bool
-    is_late: bool
+    is_guess: bool
+    """True for an implied opening, which is only a guess about where the container was."""
     is_rescan: bool
     """True for a receipt that moved nothing, and so may have left the item in its container."""
 
@@ -59,6 +61,7 @@ class Timeline:
         self._state = state
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
+        self._openings: dict[str, Move | None] = {}
         self._reads = 0
 
     def after(self, item: str, at_ms: int) -> list[Move]:
@@ -97,6 +100,11 @@ class Timeline:
             is_effective(it) and time_of(it) > at_ms and matches(it) for it in events
         )
 
+    def opening(self, container: str) -> Move | None:
+        """Returns the earliest implied opening of `container` since an event last moved it."""
+        self._moves_of(container)
+        return self._openings[container]
+
     def emptyings(self, container: str) -> list[Move]:
         """Returns the moves that took everything out of `container`, oldest first."""
         if container not in self._emptyings:
@@ -114,10 +122,16 @@ class Timeline:
             self._reads += len(numbers)
             if self._reads > READS_MAX:
                 raise Rejected("supply.overtaken", "items")
-            self._moves[item] = sorted(filter(None, (self._move(item, it) for it in numbers)))
+            moves: list[Move] = []
+            for number in sorted(numbers):
+                if move := self._move(item, number, moves):
+                    moves.append(move)
+            moves.sort()
+            self._moves[item] = [each for each in moves if not each.is_guess]
+            self._openings[item] = min(takewhile(lambda it: it.is_guess, moves[::-1]), default=None)
         return self._moves[item]
 
-    def _move(self, item: str, number: int) -> Move | None:
+    def _move(self, item: str, number: int, before: list[Move]) -> Move | None:
         event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
         # The event that is being executed is not stored yet.
         if event is None or not is_effective(event):
@@ -125,13 +139,18 @@ class Timeline:
         rule, is_child = rule_of(event), event.parent not in (None, item)
         if rule.effect in ("observe", "attach", "detach"):
             return None
-        # An implied opening is only a guess about where the container was.
-        if remark is not None and remark.kind == "unnamed" and rule.effect != "receive":
+        is_unnamed = remark is not None and remark.kind == "unnamed"
+        if is_child and rule.effect not in ("pack", "unpack") and not is_unnamed:
             return None
-        if is_child and rule.effect not in ("pack", "unpack"):
-            return None
+        at_ms, is_guess = time_of(event), is_unnamed
+        if is_unnamed and rule.effect == "receive" and not is_child:
+            inside = CONTAINER.get(self._state, item)
+            is_guess = inside is not None and inside.children > 0
+            # A container that arrives with its last pack cannot do so before it was shipped.
+            shipped = [it.at_ms for it in before if it.effect == "ship"]
+            at_ms = max([at_ms, *shipped[-1:]])
         return Move(
-            time_of(event),
+            at_ms,
             number,
             rule.effect,
             event.organization,
@@ -140,7 +159,7 @@ class Timeline:
             event.parent if is_child and rule.effect == "pack" else None,
             event.recorded_ms,
             rule.effect == "receive" and event.disposition == RETURNED,
-            event.late,
+            is_guess,
             remark is not None
             and remark.kind == "repeated"
             and rule.effect in ("receive", "accept"),

@@ -186,6 +186,7 @@ def apply_event(context: EventContext) -> int | None:
         context.settle()
         implied.cover_overdrafts(context)
         hold_lots(context, leaving)
+        late.catch_up()
         if effect in _ADDING:
             measure(context)
         if effect not in _REMOVING:

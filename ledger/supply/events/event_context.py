@@ -307,7 +307,9 @@ class EventContext:
         """Notes in a container, and in those around it, that something inside was seen."""
         around = self.container(container)
         if around.scanned_ms < self.at_ms:
-            CONTAINER.put(self.state, container, entry=replace(around, scanned_ms=self.at_ms))
+            member = None if self.rule.effect == "observe" else self.organization
+            scanned = replace(around, scanned_ms=self.at_ms, received_by=member)
+            CONTAINER.put(self.state, container, entry=scanned)
             if packed := self.known(container).packed:
                 assert self.state.meter is not None, "only events scan goods"
                 self.state.meter.spend(_SCAN_COST)

@@ -39,7 +39,7 @@ from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -137,7 +137,7 @@ def is_repeat(context: EventContext) -> bool:
         not context.skipped
         or context.is_report
         or action.devices
-        or (context.rule.effect == "pack" and bool(context.passed))
+        or ((context.rule.effect == "pack" or is_export(action)) and bool(context.passed))
         or context.rule.who == "dispenser"
         or context.rule.effect == "transform"
     ):
@@ -298,7 +298,9 @@ class _Steps:
                 repeats = is_active and found.containers[:1] == (action.parent,)
             case "unpack" | "detach":
                 is_out = action.parent not in found.containers
-                repeats = is_out and (not found.containers or self._is_late(found))
+                # An item that has left can be unpacked again only after it has come back.
+                is_gone = action.may_wait and not (is_active and receiver is None)
+                repeats = is_out and (self._is_late(found) or not (found.containers or is_gone))
             case "ship":
                 # Amounts have no serial numbers, so a repeated event would ship them twice.
                 repeats = not action.quantities and action.receiver is not None

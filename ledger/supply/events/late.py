@@ -12,11 +12,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import ITEM, REMARK, RemarkEntry
+from ledger.schema.goods import ITEM, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import Place, overtaken, relocate
+from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import names_in
 from ledger.supply.quality.roles import may_hold
@@ -33,6 +35,7 @@ class Late:
         self._context = context
         self._timeline = context.timeline
         self._taken: dict[str, RemarkEntry] = {}
+        self._behind: list[str] = []
         self._effect = context.rule.effect
         self._member = context.organization
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
@@ -40,23 +43,60 @@ class Late:
     def arrange(self) -> None:
         """Skips the items that have later events, and takes back those that left only on paper."""
         action = self._context.action
-        if self._effect not in _ORDERED or action.vouched:
+        if self._effect not in _ORDERED:
             return
+        is_intake = action.vouched and self._effect != "receive"
+        if is_intake and not all(map(self._has, filter(self._is_late, self._context.named()))):
+            return  # An outsider's file never corrects another member's goods.
         is_whole = action.parent is not None and self._parent is None
         items = dict.fromkeys([action.parent or ""] if is_whole else names_in(action.items))
-        if self._parent is not None and self._is_late(self._parent) and self._had(self._parent):
-            if self._later(self._parent):
-                self._borrow(self._parent)
-            else:
-                self._take_back(self._parent)
+        if not action.vouched:
+            self._fetch_owed()
+        if self._parent is not None and self._is_late(self._parent):
+            self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
             later = self._later(item)
+            if self._is_behind(item):
+                self._behind.append(item)
             if item == self._parent or not self._had(item) or not self._leads_to(item, later):
                 self._check_order(item)
             elif later:
                 self._pass_over(item)
             elif self._has_left(item, items):
                 self._take_back(item)
+
+    def catch_up(self) -> None:
+        """Moves on the items for which the event was the missing link to a later receipt."""
+        context = self._context
+        for item in self._behind:
+            later, found = self._timeline.after(item, context.at_ms), custody(context, item)
+            if not later or later[-1].effect not in _RECEIPTS or found.status != "active":
+                continue
+            is_link = self._effect in _RECEIPTS and later[0].member == self._member
+            if is_link or item in context.passed:
+                self._deliver(item, later[-1].member)
+        receiver = context.action.receiver
+        if self._effect == "ship" and receiver is not None and receiver != self._member:
+            self._deliver_scanned(receiver)
+
+    def _deliver_scanned(self, receiver: str) -> None:
+        """Delivers the shipped containers whose contents `receiver` has already received."""
+        context = self._context
+        for item in context.named():
+            entry = context.known(item)
+            if entry.contains and entry.shipment == context.number:
+                inside = context.container(item)
+                is_received = inside.received_by == receiver and inside.scanned_ms > context.at_ms
+                if is_received and not self._timeline.after(item, context.at_ms):
+                    self._deliver(item, receiver)
+
+    def _deliver(self, item: str, member: str) -> None:
+        """Gives `member` an item. Any shipment that the item is in still lists it as shipped."""
+        state, number = self._context.state, custody(self._context, item).shipment
+        shipped = () if number is None else read_shipment(state, number).shipped
+        self._take_out(item, member)
+        if number is not None:
+            write_shipment(state, number, replace(read_shipment(state, number), shipped=shipped))
 
     def load(self, number: int) -> None:
         """Prepares the reversal of the late event `number`."""
@@ -103,10 +143,7 @@ class Late:
         relocate(context, parent, there, here)
         yield
         after = context.container(parent)
-        if there.packed and (
-            after.levels >= context.container(there.packed.container).levels
-            or after.worst_ms > max(before.worst_ms, 0)
-        ):
+        if there.packed and after.worst_ms > max(before.worst_ms, 0):
             raise overtaken()  # The bounds that the outer containers keep would no longer hold.
         emptyings = [it for it in self._timeline.emptyings(parent) if it.at_ms > context.at_ms]
         if emptyings and self._effect == "pack" and not context.action.declares_error:
@@ -114,6 +151,15 @@ class Late:
                 if item not in context.skipped:
                     self._take_out(item, emptyings[0].member)
         relocate(context, parent, here, there)
+
+    def _arrange_parent(self, parent: str) -> None:
+        if not self._had(parent):
+            if self._context.action.may_wait and self._would_override(parent):
+                raise overtaken()
+        elif self._later(parent):
+            self._borrow(parent)
+        else:
+            self._take_back(parent)
 
     def _borrow(self, parent: str) -> None:
         context, later = self._context, self._later(parent)
@@ -143,14 +189,17 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
+        if later and self._is_behind(item):
+            is_received = later[0].effect in _RECEIPTS and later[-1].effect in _RECEIPTS
+            return later if is_received and later[0].member == self._context.action.receiver else []
         # A delivery is often booked, or announced again, after the goods were put to use.
         is_paperwork = all(
             it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
             for it in later
         )
-        is_dispensing = self._context.rule.who == "dispenser"
+        is_leaving = self._context.rule.who == "dispenser" or is_export(self._context.action)
         is_round_trip = any(
-            it.member == self._context.action.receiver or (is_dispensing and it.is_return)
+            it.member == self._context.action.receiver or (is_leaving and it.is_return)
             for it in later
         )
         if later and is_paperwork and not is_round_trip:
@@ -159,6 +208,52 @@ class Late:
             if last is not None and len(receipts) <= (last.effect == "ship"):
                 return []
         return later
+
+    def _is_behind(self, item: str) -> bool:
+        """Returns True if the member has an item whose history ends with another member. Events
+        of two trips were then mistaken for one, and the item has yet to catch up."""
+        last, containers = self._timeline.locate(item, self._context.now_ms)
+        is_elsewhere = last is not None and last.holder != self._member and not containers
+        return is_elsewhere and self._has(item)
+
+    def _has(self, item: str) -> bool:
+        """Returns True if the ledger now has the item with the member, or on its way there."""
+        found = custody(self._context, item)
+        if found.shipment is None:
+            return found.custodian == self._member
+        return read_shipment(self._context.state, found.shipment).receiver == self._member
+
+    def _fetch_owed(self) -> None:
+        """Hands the member the items that the ledger left with a member who had shipped them."""
+        context, outer = self._context, dict[str, None]()
+        for item in context.named():
+            entry = item_of(context.state, item)
+            if entry is not None and entry.packed is not None:
+                outer[entry.packed.container] = None
+            elif entry is not None and entry.shipment is None and entry.custodian != self._member:
+                outer[item] = None
+        for item in outer:
+            found = custody(context, item)
+            if self._is_owed(found.outermost, found.outer):
+                self._take_out(found.outermost, self._member)
+
+    def _is_owed(self, item: str, entry: ItemEntry) -> bool:
+        """Returns True if the custodian's own events say that an unpacked item has left it, and
+        the item's history ends with the member."""
+        context, timeline = self._context, self._timeline
+        if entry.custodian == self._member or entry.shipment or entry.status != "active":
+            return False
+        last, _ = timeline.locate(item, context.at_ms)
+        if last is None or last.holder != self._member or timeline.after(item, context.at_ms):
+            return False
+        if opening := timeline.opening(item):
+            # The ledger guessed that a pack came out of this case, but it had come back alone.
+            then, _ = timeline.locate(item, opening.at_ms)
+            has_left, last = then is not None and then.holder != entry.custodian, opening
+        else:
+            has_left = entry.dated_ms <= last.at_ms
+        is_recent = context.now_ms <= last.recorded_ms + LATE_MS
+        return has_left and is_recent and last.member == entry.custodian
 
     def _is_late(self, item: str) -> bool:
         """Returns True if the item or a container around it has an event with a later time."""
@@ -186,7 +281,9 @@ class Late:
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
             return False
         is_return = self._effect == "receive" and context.action.disposition == RETURNED
-        return is_return or move.status in context.rule.before
+        if is_return:  # Goods cannot come back twice at the same moment.
+            return not (move.is_return and move.at_ms == context.at_ms)
+        return move.status in context.rule.before
 
     def _leads_to(self, item: str, later: list[Move]) -> bool:
         """Returns True if an item's `later` moves can follow the event. If they cannot, an event in
@@ -196,29 +293,32 @@ class Late:
             return not (later and self._effect == "pack" and all(it.is_filling for it in later))
         action, first = self._context.action, later[0]
         if self._effect == "ship" and not is_export(action):
-            last, _ = self._timeline.locate(item, self._context.at_ms)
-            earlier = [it for it in self._timeline.after(item, -1) if it < first]
-            is_back = first.effect in _RECEIPTS and any(it.member == first.member for it in earlier)
-            is_relayed = (
-                is_back or first.is_rescan or bool(last and last.is_late and last.effect == "ship")
-            )
-            return (is_relayed and first.member != self._member) or any(
+            # Unless the history already explains the next move, this shipping may be part of that.
+            last, _ = self._timeline.locate(item, first.at_ms - 1)
+            return (last is not None and last.holder != first.member) or any(
                 each.member == action.receiver
                 or (each.member == self._member and each.effect in {*_RECEIPTS, "unpack"})
                 for each in later
             )
-        if first.member != self._member:
-            return False
+        if self._effect in _RECEIPTS or first.member != self._member:
+            return self._effect in _RECEIPTS
         if self._effect == "use":
             return later[-1].status != "active"
         if self._context.rule.status == "dispensed":
             return first.is_return or first.status == "administered"
-        return self._effect in _RECEIPTS
+        return first.is_return and is_export(action)
 
     def _check_order(self, item: str) -> None:
-        """Rejects moving an item that the member has only because it came around again later."""
+        """Rejects an event that does not fit into an item's history, for as long as it can wait.
+        After that, its clock is assumed to be wrong, unless the item has come around again."""
         context = self._context
-        if self._effect not in {"ship", "pack"} or is_export(context.action):
+        if context.action.may_wait and self._would_override(item):
+            raise overtaken()
+        if (
+            self._effect not in {"ship", "pack"}
+            or is_export(context.action)
+            or self._is_behind(item)
+        ):
             return
         if not may_hold(context.state, custody(context, item).outer, self._member):
             return  # The event's own rule rejects it, and that may be evidence of fraud.
@@ -227,6 +327,16 @@ class Late:
             if is_elsewhere and each.member != self._member:
                 raise overtaken()
 
+    def _would_override(self, item: str) -> bool:
+        """Returns True if applying the event now would undo a later event of the item."""
+        context = self._context
+        if self._timeline.locate(item, context.at_ms)[0] is None:
+            return False  # Nothing happens to an item before it is made, so a clock is wrong.
+        later = [it for it in self._later(item) if not (it.is_filling and self._effect == "pack")]
+        found = custody(context, item)
+        later += [it for it in self._later(found.outermost) if it.holder != self._member]
+        return bool(later) and may_hold(context.state, found.outer, self._member)
+
     def _pass_over(self, item: str) -> None:
         context = self._context
         context.skipped[item] = None
@@ -234,12 +344,6 @@ class Late:
         self._remark(item, RemarkEntry("passed"))
         if self._effect not in _RECEIPTS:
             self._leave_old_container(item)
-        found, last = custody(context, item), self._later(item)[-1]
-        is_loose = found.status == "active" and not found.containers
-        is_ours = is_loose and may_hold(context.state, found.outer, self._member)
-        if is_ours and last.effect in _RECEIPTS and last.member == context.action.receiver:
-            # The receipt of this shipping was mistaken for that of an earlier one.
-            relocate(context, item, self._place_of(item), Place(last.member))
 
     def _add_to_history(self, item: str, sign: int) -> None:
         """Notes the event, or with a `sign` of -1 its reversal, for an item that stays put."""

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import EXPORT, HELD_BY_CUSTODIAN, ITEM, Content, DispensingEntry, Packed
 from ledger.schema.stock import CORRECTED, CorrectedEntry
-from ledger.schema.supply_fields import Status
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import class_holds
 from ledger.supply.events.event_context import EventContext
@@ -46,6 +46,8 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
     context.tally(item, entry, goods)
     assert context.state.meter is not None, "only events move goods"
     context.state.meter.spend(_LOT_COST * (len(goods.classes()) + 1))
+    if target.packed and custody(context, target.packed.container).outermost == item:
+        raise overtaken()  # The event has packed the outer container into the inner one.
     context.settle()
     if source.packed:
         around = custody(context, source.packed.container)
@@ -68,6 +70,16 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
         goods.add(context.container(around.outermost).contents)
         context.check_lots(len(goods.classes()))
         count_inside(context, around, [(item, entry)], 1)
+        _deepen(context, item, (around.item, *around.containers))
+
+
+def _deepen(context: EventContext, item: str, containers: tuple[str, ...]) -> None:
+    """Raises the nesting depth of the `containers` around `item`, innermost first, as needed."""
+    for levels, name in enumerate(containers, context.container(item).levels + 1):
+        if levels > NESTED_LEVELS_MAX:
+            raise Rejected("supply.too_deep", "parent")
+        container = context.container(name)
+        context.save_container(name, replace(container, levels=max(container.levels, levels)))
 
 
 def note_corrections(context: EventContext) -> None:

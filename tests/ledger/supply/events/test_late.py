@@ -7,6 +7,7 @@ from itertools import permutations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
@@ -36,6 +37,7 @@ def begin(chain: SupplyHarness, text: str) -> Story:
             "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
             "receiver": MEMBERS.get(words[-1]),
             "disposition": next((it for it in words if it.endswith(("ed", "ant"))), None),
+            "vouched": "intake" in words,
             "tag": TAG if step in {"dispensing", "administering"} else None,
         }
         if step.endswith("packing"):
@@ -95,6 +97,81 @@ def test_every_order_of_arrival_gives_the_same_goods(chain: SupplyHarness, text:
         assert (waiting, results[-1]) == ([], results[0]), [story.index(it) for it in order]
 
 
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        ("M shipping c W, W shipping c M, M receiving c, M packing pallet c", "3012"),
+        ("M shipping case W, W shipping case M, M receiving case, M packing case c", "3012"),
+        ("M shipping c outside, M receiving c returned", "10"),
+        ("M shipping c outside, M receiving c returned intake, M shipping c H", "210"),
+        (
+            (
+                "M shipping c outside, M receiving c returned, M packing pallet c, "
+                "M unpacking pallet c"
+            ),
+            "0312",
+        ),
+        (
+            (
+                "M shipping c H, H dispensing c, H receiving c returned, H dispensing c, "
+                "H receiving c returned"
+            ),
+            "01432",
+        ),
+        *(
+            (
+                (
+                    "M shipping c H, H shipping c W, W shipping c M, M receiving c, M shipping c H, "
+                    "H receiving c"
+                ),
+                order,
+            )
+            for order in ("412035", "451203")
+        ),
+        (
+            (
+                "M packing pallet case, M shipping pallet H, H receiving case, H shipping b M, "
+                "M receiving b, M shipping b outside"
+            ),
+            "054123",
+        ),
+        (
+            "M packing pallet c, M unpacking pallet c, M packing pallet c, M packing case pallet",
+            "0132",
+        ),
+        ("M packing pallet c intake, M shipping pallet intake M, M destroying c", "201"),
+    ],
+)
+def test_events_of_several_trips_may_overtake_each_other(
+    chain: SupplyHarness, text: str, order: str
+) -> None:
+    story = [(who, replace(it, may_wait=not it.vouched)) for who, it in begin(chain, text)]
+    start = dict(chain.state.scan(b""))
+    assert all(chain.capture(*each).ok for each in story)
+    expected, chain.state = goods(chain), DictState(start)
+    waiting = [story[int(each)] for each in order]
+    for _ in story:
+        waiting = [each for each in waiting if not chain.capture(*each).ok]
+    assert (waiting, goods(chain)) == ([], expected)
+
+
+@pytest.mark.parametrize(("scan", "holder"), [("receiving", "wholesaler"), ("storing", "hospital")])
+def test_only_a_receipt_of_its_contents_delivers_a_late_case(
+    chain: SupplyHarness, scan: str, holder: str
+) -> None:
+    trips = "M shipping case W, W receiving case, W shipping case H, H shipping case W"
+    story = begin(chain, f"{trips}, W {scan} a b")
+    assert all(chain.capture(*story[each]).ok for each in (0, 1, 4, 2, 3))
+    assert chain.custody(pack("a")).custodian == holder
+
+
+def test_a_case_that_was_opened_before_its_pallet_left_stays_behind(chain: SupplyHarness) -> None:
+    text = "M packing pallet case, M shipping a W, M shipping pallet H, H receiving case"
+    *honest, theft = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in honest)
+    assert chain.capture(*theft).code == "supply.not_in_transit"
+
+
 @pytest.mark.parametrize("text", CORRECTIONS)
 def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, text: str) -> None:
     (who, late), *rest = begin(chain, text)
@@ -119,6 +196,7 @@ def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, t
         ("W shipping c H, M shipping c H, H receiving c", "supply.not_custodian"),
         ("M unpacking case a, M shipping case H, H dispensing case", "supply.overtaken"),
         ("M unpacking case, M packing case c", "supply.overtaken"),
+        ("M packing case pallet, M packing pallet case", "supply.overtaken"),
     ],
 )
 def test_backdating_changes_no_later_fact(chain: SupplyHarness, text: str, code: str) -> None:
