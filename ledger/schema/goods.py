@@ -522,12 +522,19 @@ class RemarkEntry(Record, frozen=True):
     - `repeated`: the event said what the ledger already knew
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
+    - `emptied`: the event took out its old contents after it had been refilled
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     """
 
-    kind: Literal["unnamed", "repeated", "passed", "borrowed", "taken"]
+    kind: Literal["unnamed", "repeated", "passed", "borrowed", "emptied", "taken"]
     custodian: MemberId | None = None
     packed: Packed | None = None
+
+
+class PackedItemsEntry(Record, frozen=True):
+    """The items that a packing event lists, from which a late emptying finds the old contents."""
+
+    items: ItemGroups
 
 
 class EmptiedEntry(Record, frozen=True):
@@ -789,6 +796,8 @@ EVENT: Final = Table("event/", EventEntry, uint64("number"))
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
 """What the ledger inferred from each event, such as an unreported unpacking, by item or lot. It is
 kept so that the event can be reversed."""
+PACKED_ITEMS: Final = Table("packed-items/", PackedItemsEntry, uint64("event"))
+"""The items of each packing event."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

@@ -6,11 +6,12 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from chain.types import DAY_MS
-from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, REMARK, EventEntry
+from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, PACKED_ITEMS, REMARK, EventEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import latest
+from ledger.supply.naming import names_in
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -62,6 +63,7 @@ class Timeline:
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
         self._openings: dict[str, Move | None] = {}
+        self._cut: set[str] = set()
         self._reads = 0
 
     def after(self, item: str, at_ms: int) -> list[Move]:
@@ -100,6 +102,21 @@ class Timeline:
             is_effective(it) and time_of(it) > at_ms and matches(it) for it in events
         )
 
+    def contents(self, container: str, at_ms: int) -> list[str] | None:
+        """Returns the items that were directly in `container` at `at_ms`, or None if some may have
+        been packed too many events ago."""
+        emptied = [it[:2] for it in self.emptyings(container) if it.at_ms <= at_ms]
+        if not emptied and container in self._cut:
+            return None
+        packed: dict[str, None] = {}
+        for move in self._moves_of(container):
+            if move.is_filling and move.at_ms <= at_ms and all(it <= move[:2] for it in emptied):
+                entry = PACKED_ITEMS.get(self._state, move.number)
+                names = dict.fromkeys(names_in(entry.items if entry else ()))
+                self._count_reads(len(names))
+                packed |= names
+        return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]
+
     def opening(self, container: str) -> Move | None:
         """Returns the earliest implied opening of `container` since an event last moved it."""
         self._moves_of(container)
@@ -112,16 +129,23 @@ class Timeline:
             generations = range(0 if entry is None else entry.generation)[::-1][: len(moves)]
             found = [EMPTIED.get(self._state, container, each) for each in generations]
             numbers = [each.event for each in found if each is not None]
+            remarks = ((it.number, REMARK.get(self._state, it.number, container)) for it in moves)
+            numbers += [number for number, it in remarks if it and it.kind == "emptied"]
             self._emptyings[container] = [each for each in moves if each.number in numbers]
         return self._emptyings[container]
+
+    def _count_reads(self, count: int) -> None:
+        self._reads += count
+        if self._reads > READS_MAX:
+            raise Rejected("supply.overtaken", "items")
 
     def _moves_of(self, item: str) -> list[Move]:
         if item not in self._moves:
             entry = ITEM.get(self._state, item)
             numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX) if entry else ()
-            self._reads += len(numbers)
-            if self._reads > READS_MAX:
-                raise Rejected("supply.overtaken", "items")
+            self._count_reads(len(numbers))
+            if len(numbers) == LOOK_BACK_MAX:
+                self._cut.add(item)
             moves: list[Move] = []
             for number in sorted(numbers):
                 if move := self._move(item, number, moves):

@@ -27,6 +27,9 @@ from ledger.supply.timeline import LATE_MS, Move
 _ORDERED: Final = ("pack", "unpack", "ship", "receive", "accept", "finish", "use", "transform")
 _RECEIPTS: Final = ("receive", "accept")
 
+_ITEM_COST: Final = 16
+"""The work of updating an item that the event does not list (`ledger.supply.events.metering`)."""
+
 
 class Late:
     """Puts the current event in its place among the events that its items already have."""
@@ -107,6 +110,8 @@ class Late:
                 self._add_to_history(item, -1)
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
+            elif remark is not None and remark.kind == "emptied":
+                raise Rejected("supply.not_undoable", "event")
             elif remark is not None and remark.kind == "borrowed":
                 if not self._had(item):
                     raise Rejected("supply.not_undoable", "parent")
@@ -163,18 +168,38 @@ class Late:
 
     def _borrow(self, parent: str) -> None:
         context, later = self._context, self._later(parent)
-        holder = custody(context, parent).custodian
-        is_refilled = any(
-            it.is_filling and (it.member == holder or holder != self._member) for it in later
+        is_listed = self._effect == "pack" or bool(
+            context.action.items or context.action.quantities
         )
-        if not (context.action.items or context.action.quantities):
-            self._check_unseen(parent)
-            if is_refilled:
-                raise overtaken()  # A container has only totals, so new contents look like old.
-        context.borrowed = parent
-        self._remark(parent, RemarkEntry("borrowed"))
+        is_reused = any(it.is_filling or it in self._timeline.emptyings(parent) for it in later)
+        if is_reused and not is_listed and not context.container(parent).loose:
+            self._empty(parent)
+        else:
+            if not is_listed:
+                self._check_unseen(parent)
+                if any(each.is_filling for each in later):
+                    raise overtaken()  # New amounts cannot be told from the old ones.
+            context.borrowed = parent
+            self._remark(parent, RemarkEntry("borrowed"))
         if not all(each.is_filling for each in later):
             self._leave_old_container(parent)
+
+    def _empty(self, parent: str) -> None:
+        """Takes the old contents out of a container that has been used again, one by one."""
+        context = self._context
+        items = self._timeline.contents(parent, context.at_ms)
+        if items is None:
+            raise overtaken()
+        assert context.state.meter is not None, "only events empty containers"
+        context.state.meter.spend(_ITEM_COST * len(items))
+        for item in items:
+            if self._later(item):
+                self._pass_over(item)
+            else:
+                self._take_back(item)
+        context.skipped[parent] = None
+        context.write(parent, context.known(parent))
+        self._remark(parent, RemarkEntry("emptied"))
 
     def _has_left(self, item: str, listed: dict[str, None]) -> bool:
         """Returns True if the event means that `item` did not travel on with its container."""
@@ -341,9 +366,9 @@ class Late:
         context = self._context
         context.skipped[item] = None
         self._add_to_history(item, 1)
-        self._remark(item, RemarkEntry("passed"))
         if self._effect not in _RECEIPTS:
             self._leave_old_container(item)
+        self._remark(item, RemarkEntry("passed"))
 
     def _add_to_history(self, item: str, sign: int) -> None:
         """Notes the event, or with a `sign` of -1 its reversal, for an item that stays put."""

@@ -15,10 +15,12 @@ from ledger.schema.goods import (
     HELD_EXCURSION,
     ITEM,
     LOT,
+    PACKED_ITEMS,
     ContainerEntry,
     EmptiedEntry,
     ItemEntry,
     Packed,
+    PackedItemsEntry,
     Vouch,
 )
 from ledger.schema.quality import EXCURSION
@@ -43,6 +45,10 @@ def pack(context: EventContext) -> bool:
     context.each(context.action.items, "items", packer.add)
     packer.add_amounts(context.amounts(check_held=False))
     packer.close()
+    if context.action.items and not context.action.declares_error:
+        PACKED_ITEMS.put(
+            context.state, context.number, entry=PackedItemsEntry(context.action.items)
+        )
     return packer.is_new
 
 

@@ -291,7 +291,7 @@ class _Tracer:
     def _ended(self, stay: _Packing) -> _Packing:
         """Returns `stay`, cut short by the first event during it that emptied the container."""
         container, history = stay.container, history_of(self.state, stay.container)
-        if history is not None and self._was_emptied(container):
+        if history is not None and self._was_emptied(container, history):
             first, last = sorted((stay.start.number, stay.end.number))
             for number, event in self._events(container, history, first, last):
                 is_unpacking = event.action == "DELETE" and event.parent == container
@@ -301,9 +301,10 @@ class _Tracer:
                         return replace(stay, end=_moment(number, event), emptied=True)
         return stay
 
-    def _was_emptied(self, container: str) -> bool:
+    def _was_emptied(self, container: str, history: History) -> bool:
         entry = CONTAINER.get(decoded(self.state), container)
-        return entry is not None and entry.generation > 0
+        remarks = (_remark(self.state, container, each) for each in history.events)
+        return entry is not None and (entry.generation > 0 or "emptied" in remarks)
 
     def _events(
         self, subject: str, history: History, first: int, last: int
@@ -401,7 +402,7 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
 def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
     """Returns True if `event`, which has this `number` in the history of `item`, left the item in
     whichever container the ledger had it in."""
-    return _remark(state, item, number) in {"passed", "repeated", "borrowed"} or _stayed(
+    return _remark(state, item, number) in {"passed", "repeated", "borrowed", "emptied"} or _stayed(
         state, item, number, event
     )
 

@@ -103,6 +103,13 @@ def test_every_order_of_arrival_gives_the_same_goods(chain: SupplyHarness, text:
         ("M shipping c W, W shipping c M, M receiving c, M packing pallet c", "3012"),
         ("M shipping case W, W shipping case M, M receiving case, M packing case c", "3012"),
         ("M shipping c outside, M receiving c returned", "10"),
+        (
+            (
+                "M packing pallet a b, M shipping pallet H, H unpacking pallet, "
+                "H shipping pallet M, M packing pallet c, M shipping pallet W, H dispensing a"
+            ),
+            "0134562",
+        ),
         ("M shipping c outside, M receiving c returned intake, M shipping c H", "210"),
         (
             (
@@ -121,8 +128,8 @@ def test_every_order_of_arrival_gives_the_same_goods(chain: SupplyHarness, text:
         *(
             (
                 (
-                    "M shipping c H, H shipping c W, W shipping c M, M receiving c, M shipping c H, "
-                    "H receiving c"
+                    "M shipping c H, H shipping c W, W shipping c M, M receiving c, "
+                    "M shipping c H, H receiving c"
                 ),
                 order,
             )
