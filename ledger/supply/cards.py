@@ -107,7 +107,8 @@ def post(
     is the time of the event. A late event may leave the stock that the member `had` at that time,
     even if that is too little for later events. The shortfall is unverified until goods come in.
 
-    Raises `Rejected` if more would be unverified than the whole lot.
+    Raises `Rejected` if the unverified goods that the member has kept, or those that it has passed
+    on, would exceed the whole lot.
     """
     old, entry = card_of(state, member, lot), LOT.get(state, lot)
     assert entry is not None, "a stocked lot is missing from the state"
@@ -134,9 +135,11 @@ def post(
     moves.shift(lot, surplus, unit, NOWHERE, member)
 
     unverified = card.unverified + surplus
-    if surplus > 0 and unverified > (0 if entry.amount is None else millionths(entry.amount)):
+    kept = kept_by(state, moves, member, lot) if unverified else 0
+    whole = 0 if entry.amount is None else millionths(entry.amount)
+    if surplus > 0 and max(min(unverified, kept), unverified - kept) > whole:
         raise Rejected("supply.unverified", "quantities")
-    if unverified and kept_by(state, moves, member, lot) > LOT_MILLIONTHS_MAX:
+    if kept > LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
     card = CardEntry(

@@ -2,8 +2,9 @@
 
 A late shipping can take goods that later events have used up, because they came back in between.
 Until that return is reported, the sender is in *debt*, and what it shipped is *unbacked*. Unbacked
-goods can move between members or be written off, but no one can use or export them. They are the
-last to leave each location. All quantities are in millionths of the lot's unit.
+goods can move between members or be written off, but no one can use or export them, unless a late
+dispensing explains a count's loss. They are the last to leave each location. All quantities are in
+millionths of the lot's unit.
 """
 
 from collections import Counter
@@ -56,10 +57,12 @@ class Debts:
         here = [key for key in self._debts if key[1] == source]
         left, _ = Moves().after(self._state, self._lot, source)
         excess = min(self._total(here) - left, -self._changes[source])
+        # What a count has missed may turn out to be on a ward, and must be able to come back.
+        allowed = (*_UNUSED, "dispensed") if parts_of(source)[2] == "decommissioned" else _UNUSED
         # A count can move goods from one final status to another, so try the harmless ones first.
         for target in sorted(self._changes, key=lambda it: parts_of(it)[2] not in _UNUSED):
             for (debtor, _), part in self._take(here, min(excess, self._changes[target])):
-                if parts_of(target)[2] not in _UNUSED:
+                if parts_of(target)[2] not in allowed:
                     raise _unverified()
                 self._debts[debtor, target] += part
                 excess -= part

@@ -82,7 +82,7 @@ class Timeline:
             item = last.container
             for emptying in self.emptyings(item):
                 if last[:2] < emptying[:2] and emptying.at_ms <= at_ms:
-                    return emptying, containers
+                    return max(emptying, *moves), containers
             containers.append(item)
         return None, containers
 

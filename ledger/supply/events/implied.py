@@ -20,9 +20,11 @@ from ledger.schema.goods import (
     HOLDING,
     IMPLIED,
     ITEM,
+    PACKED_ITEMS,
     REMARK,
     SHIPMENT,
     ImpliedEntry,
+    PackedItemsEntry,
     RemarkEntry,
 )
 from ledger.schema.stock import BLOCKED, DRAWS, DRAWS_MAX, Draw, DrawsEntry
@@ -116,8 +118,7 @@ def _refill(context: EventContext, item: str) -> None:
     for draw in known.draws:
         if draw.at_ms > context.action.event_time_ms:
             later.add_amount(draw.lot, draw.amount)
-    place = found.custodian, found.shipment, found.status, found.containers
-    if later and place == (member, None, "active", ()):
+    if later and _is_at_hand(context, found):
         earlier = tuple([it for it in known.draws if it.at_ms <= context.action.event_time_ms])
         DRAWS.put(state, member, item, entry=DrawsEntry(earlier) if earlier else None)
         context.touch_containers([item])
@@ -127,6 +128,11 @@ def _refill(context: EventContext, item: str) -> None:
         for lot in later.amounts:
             context.cards[member, lot] = context.card(member, lot)
         context.settle()
+
+
+def _is_at_hand(context: EventContext, found: Custody) -> bool:
+    place = found.custodian, found.shipment, found.status, found.containers
+    return place == (context.organization, None, "active", ())
 
 
 def is_repeat(context: EventContext) -> bool:
@@ -224,8 +230,19 @@ class _Steps:
         if parent is not None and parent != context.borrowed and not is_repeat(context):
             for each in self._unusual([parent]):
                 self._plan(each)
+        elif parent is not None and effect == "pack":
+            self._note_refill(parent)
         self._pick(subjects)
         self._receive()
+
+    def _note_refill(self, parent: str) -> None:
+        """Adds a repeated packing to the container's history, in case an emptying is late."""
+        context, found = self._context, custody_of(self._context.state, parent)
+        if found is not None and parent != context.borrowed and _is_at_hand(context, found):
+            self._note(found, is_inside=False)
+            PACKED_ITEMS.put(
+                context.state, context.number, entry=PackedItemsEntry(context.action.items)
+            )
 
     def _date_arrival(self, found: Custody) -> None:
         """Gives the implied arrival of a container's amounts the time of its late receipt, so that

@@ -298,9 +298,11 @@ class Late:
         context = self._context
         move, containers = self._timeline.locate(item, context.at_ms)
         later = [it for each in (item, *containers) for it in self._later(each)]
-        if move is None and item == self._parent and later and self._effect == "pack":
+        is_container = item == self._parent or any(it.is_filling for it in self._later(item))
+        if move is None and is_container and later and self._effect == "pack":
             # A later packing arrived first, and created the container.
-            move = later[0]._replace(holder=later[0].member, status="active")
+            first = min(later, key=lambda it: it.number)
+            move = first._replace(holder=first.member, status="active")
         if move is None or move.holder != self._member or not later:
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
@@ -355,7 +357,8 @@ class Late:
     def _would_override(self, item: str) -> bool:
         """Returns True if applying the event now would undo a later event of the item."""
         context = self._context
-        if self._timeline.locate(item, context.at_ms)[0] is None:
+        is_emptying = self._effect == "unpack" and not context.action.items
+        if self._timeline.locate(item, context.at_ms)[0] is None and not is_emptying:
             return False  # Nothing happens to an item before it is made, so a clock is wrong.
         later = [it for it in self._later(item) if not (it.is_filling and self._effect == "pack")]
         found = custody(context, item)

@@ -146,6 +146,30 @@ def test_every_order_of_arrival_gives_the_same_goods(chain: SupplyHarness, text:
             "M packing pallet c, M unpacking pallet c, M packing pallet c, M packing case pallet",
             "0132",
         ),
+        (
+            (
+                "M packing pallet a, M packing case pallet, M unpacking case pallet, "
+                "M packing pallet c"
+            ),
+            "3210",
+        ),
+        ("M packing pallet c, M unpacking pallet, M packing pallet c", "021"),
+        (
+            (
+                "M packing pallet c, M shipping pallet H, H receiving pallet, H shipping pallet W, "
+                "W unpacking pallet, W shipping c H, H receiving c"
+            ),
+            "0126345",
+        ),
+        ("M packing pallet c, M unpacking pallet, M packing pallet c", "210"),
+        (
+            (
+                "M packing pallet a, M shipping pallet W, W receiving pallet, "
+                "W shipping pallet M, M receiving pallet, M packing pallet c, "
+                "M shipping pallet W, W receiving pallet"
+            ),
+            "56270134",
+        ),
         ("M packing pallet c intake, M shipping pallet intake M, M destroying c", "201"),
     ],
 )

@@ -36,6 +36,8 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
             "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
             "may_wait": True,
         }
+        if step == "stock_taking":
+            fields["disposition"] = "completeness_verified"
         if step == "packing":
             event = chain.event("aggregation", "ADD", step, [], parent=named[0], **fields)
         else:
@@ -130,6 +132,46 @@ def test_a_later_receipt_may_take_an_earlier_delivery(
     story = begin(chain, f"{trips}, P receiving 4, P dispensing 4")
     assert [chain.capture(*story[at]) for at in order] == [OK] * 6
     assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "left"),
+    [
+        (
+            (
+                "H shipping 10 P, P shipping 10 H, H receiving 10, H shipping 10 W, "
+                "W shipping 8 H, H receiving 8, H stock_taking 8"
+            ),
+            "6301245",
+            8,
+        ),
+        (
+            (
+                "H shipping 10 P, P receiving 10, P dispensing 9, P stock_taking 1, "
+                "P receiving 9 returned, P shipping 10 H, H receiving 10, H shipping 7 W"
+            ),
+            "70132456",
+            3,
+        ),
+    ],
+)
+def test_a_count_does_not_block_a_round_trip(
+    chain: SupplyHarness, text: str, order: str, left: int
+) -> None:
+    story = begin(chain, text)
+    assert [chain.capture(*story[int(at)]) for at in order] == [OK] * len(story)
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy"), debtors(chain)) == (left, 0, [])
+
+
+def test_a_trip_to_the_ward_does_not_back_goods(chain: SupplyHarness) -> None:
+    text = (
+        "H shipping 10 P, P receiving 10, P dispensing 9, P stock_taking 1, "
+        "P receiving 9 returned, H shipping 10 W, P shipping 1 outside"
+    )
+    *story, export = begin(chain, text)
+    assert all(chain.capture(*story[at]).ok for at in (5, 0, 1, 3, 2, 4))
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (0, ["hospital"])
+    assert chain.capture(*export).code == "supply.unverified"
 
 
 def test_reversing_one_overdraft_does_not_back_another(chain: SupplyHarness) -> None:
