@@ -44,6 +44,10 @@ class Move(NamedTuple):
         """True if the event packed goods into the item."""
         return self.effect == "pack" and self.container is None
 
+    def stays_in(self, container: str) -> bool:
+        """Returns True if the event may have left the item in `container`."""
+        return self.is_rescan or self.is_filling or self.container == container
+
 
 def time_of(event: EventEntry) -> int:
     """Returns when an event happened, which cannot be after the ledger recorded it."""
@@ -116,6 +120,25 @@ class Timeline:
                 self._count_reads(len(names))
                 packed |= names
         return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]
+
+    def handovers(self, container: str, from_ms: int, until_ms: int) -> list[Move]:
+        """Returns the moves that gave `container`, or one around it, to a patient or an outside
+        customer in a period. The period ends early if the container is emptied."""
+        found: dict[Move, None] = {}
+        periods = [(container, from_ms, until_ms)]
+        while periods:
+            item, start_ms, end_ms = periods.pop()
+            moves = [it for it in self.after(item, start_ms) if it.at_ms <= end_ms]
+            self._count_reads(LOOK_BACK_MAX)
+            for move in moves:
+                if move.effect == "use" or move.status in {"exported", "dispensed", "administered"}:
+                    found[move] = None
+                if move in self.emptyings(item):
+                    break
+                if outer := move.container:
+                    ends = (it.at_ms for it in moves if it > move and not it.stays_in(outer))
+                    periods.append((outer, move.at_ms, next(ends, end_ms)))
+        return list(found)
 
     def opening(self, container: str) -> Move | None:
         """Returns the earliest implied opening of `container` since an event last moved it."""

@@ -78,6 +78,7 @@ class EventContext:
         "_class_holds",
         "_containers",
         "_named",
+        "_scan_times",
         "action",
         "at_ms",
         "before",
@@ -161,6 +162,7 @@ class EventContext:
         """The company prefixes of the other members, once an intake has looked them up."""
         self._class_holds: dict[tuple[str, Origin], Hold | None] = {}
         self._containers: dict[str, None] = {}
+        self._scan_times: dict[str, int] = {}
 
     def named(self) -> Iterator[str]:
         """Yields the identifier of the event's parent container, if any, and then those of its
@@ -296,24 +298,41 @@ class EventContext:
     def write(self, item: str, entry: ItemEntry) -> None:
         """Saves `entry` as the state of `item`, and adds this event to the item's history."""
         history = append_event(self.state, item, entry.history, self.number)
-        dated_ms = max(entry.dated_ms, self.at_ms)
-        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
+        at_ms = self.at_ms
         if item not in self._named:
             REMARK.put(self.state, self.number, item, entry=RemarkEntry("unnamed"))
         elif entry.packed is not None and self.rule.effect in {"receive", "accept", "observe"}:
-            self._note_scan(entry.packed.container)
+            at_ms = self._scan_time(entry.packed.container)
+            self._note_scan(entry.packed.container, at_ms)
+        dated_ms = max(entry.dated_ms, at_ms)
+        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
 
-    def _note_scan(self, container: str) -> None:
+    def _scan_time(self, container: str) -> int:
+        """Returns when the event saw goods in `container`. That was not before they were shipped
+        here, or a sender could postdate its shipping and then take scanned goods back."""
+        if container not in self._scan_times:
+            entry, at_ms, member = self.known(container), self.at_ms, self.organization
+            later = self.timeline.after(container, at_ms) if entry.dated_ms > at_ms else []
+            trips = [it for it in later if it.effect == "ship"]
+            if entry.packed is not None:
+                at_ms = self._scan_time(entry.packed.container)
+            if all(it.member != member for it in trips):
+                at_ms = max([at_ms, *(it.at_ms for it in trips if it.holder == member)])
+            self._scan_times[container] = at_ms
+        return self._scan_times[container]
+
+    def _note_scan(self, container: str, at_ms: int) -> None:
         """Notes in a container, and in those around it, that something inside was seen."""
         around = self.container(container)
-        if around.scanned_ms < self.at_ms:
-            member = None if self.rule.effect == "observe" else self.organization
-            scanned = replace(around, scanned_ms=self.at_ms, received_by=member)
+        if around.scanned_ms < at_ms:
+            is_receipt = self.rule.effect != "observe" and at_ms == self.at_ms
+            member = self.organization if is_receipt else None
+            scanned = replace(around, scanned_ms=at_ms, received_by=member)
             CONTAINER.put(self.state, container, entry=scanned)
             if packed := self.known(container).packed:
                 assert self.state.meter is not None, "only events scan goods"
                 self.state.meter.spend(_SCAN_COST)
-                self._note_scan(packed.container)
+                self._note_scan(packed.container, at_ms)
 
     def container(self, item: str) -> ContainerEntry:
         return CONTAINER.get(self.state, item) or EMPTY

@@ -15,6 +15,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import ITEM, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.custody import item_of
+from ledger.supply.dispensings import add_late_contents
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import Place, overtaken, relocate
@@ -156,6 +157,8 @@ class Late:
                 if item not in context.skipped:
                     self._take_out(item, emptyings[0].member)
         relocate(context, parent, here, there)
+        if self._effect == "pack" and not context.action.declares_error:
+            add_late_contents(context, parent)
 
     def _arrange_parent(self, parent: str) -> None:
         if not self._had(parent):

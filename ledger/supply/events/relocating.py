@@ -46,8 +46,6 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
     context.tally(item, entry, goods)
     assert context.state.meter is not None, "only events move goods"
     context.state.meter.spend(_LOT_COST * (len(goods.classes()) + 1))
-    if target.packed and custody(context, target.packed.container).outermost == item:
-        raise overtaken()  # The event has packed the outer container into the inner one.
     context.settle()
     if source.packed:
         around = custody(context, source.packed.container)

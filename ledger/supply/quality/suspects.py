@@ -2,8 +2,8 @@
 
 Any organization can report an item, even one that is not on the ledger. Only a report by the
 custodian, the named receiver, the manufacturer or a regulator places a quality hold, so that no one
-can block others' goods. The manufacturer closes reports
-(`ledger.supply.quality.verifications`).
+can block others' goods. A member from which a late event took the item counts as its custodian. The
+manufacturer closes reports (`ledger.supply.quality.verifications`).
 
 Unserialized goods are reported by lot. A report by the manufacturer or a regulator puts the whole
 lot on hold. Any other report affects only the reporter's own unpacked stock.
@@ -15,7 +15,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import HELD_SUSPECT
+from ledger.schema.goods import HELD_SUSPECT, REMARK
 from ledger.schema.quality import (
     SUSPECT,
     SUSPECT_HOLD,
@@ -26,7 +26,8 @@ from ledger.schema.quality import (
 )
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
-from ledger.supply.custody import custody_of, item_of, product_of
+from ledger.supply.custody import Custody, custody_of, item_of, product_of
+from ledger.supply.histories import latest
 from ledger.supply.holdings import hold_amount
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds, own_holds
@@ -37,6 +38,7 @@ from ledger.supply.quality.roles import (
     manufacturer_of_item,
     may_hold,
 )
+from ledger.supply.timeline import LOOK_BACK_MAX
 
 _VERDICT: Final = b"verdict on a suspect item"
 _ID_BYTES: Final = 16
@@ -61,9 +63,16 @@ def report(request: Request, action: SuspectReport) -> None:
     if found is None or found.status != "active":
         return
     manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
-    is_ours = may_hold(request.state, found.outer, organization)
+    is_ours = may_hold(request.state, found.outer, organization) or _was_taken(request, found)
     if is_ours or organization == manufacturer or is_regulator(request):
         _hold(request, entry)
+
+
+def _was_taken(request: Request, found: Custody) -> bool:
+    """Returns True if a late event took an item from the reporter, who may still have it."""
+    numbers = latest(request.state, found.item, found.entry.history, LOOK_BACK_MAX)
+    remarks = (REMARK.get(request.state, each, found.item) for each in numbers)
+    return any(it and it.kind == "taken" and it.custodian == request.member for it in remarks)
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:

@@ -14,12 +14,13 @@ from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
 from ledger.supply.events.late import LATE_MS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
+from ledger.supply.queries.recalled import dispensings
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
-from tests.ledger.supply.quality_harness import quarantine
+from tests.ledger.supply.quality_harness import RECALL, quarantine, recall, suspect_report
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
-ITEMS = {**{it: pack(it) for it in "abc"}, "case": "urn:case", "pallet": "urn:pallet"}
+ITEMS = {**{it: pack(it) for it in "abcd"}, "case": "urn:case", "pallet": "urn:pallet"}
 Story = list[tuple[str, SupplyCapture]]
 
 
@@ -334,3 +335,69 @@ def test_a_late_release_does_not_lift_a_later_hold(chain: SupplyHarness) -> None
     assert chain.custody(pack("c")).holds
     assert chain.capture(*release) == OK
     assert not chain.custody(pack("c")).holds
+
+
+def test_a_late_release_does_not_lift_a_later_hold_on_a_quantity(chain: SupplyHarness) -> None:
+    text = "M inspecting 5 conformant, M inspecting 5 damaged, M storing 5 conformant"
+    early, damage, release, sale = begin(chain, f"{text}, M shipping 10 outside")
+    assert all(chain.capture(*each).ok for each in (damage, early))
+    assert not chain.capture(*sale).ok
+    assert chain.capture(*release) == chain.capture(*sale) == OK
+
+
+@pytest.mark.parametrize("scope", [lot("L2"), pack("d")])
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("H shipping case outside, H receiving case returned", 1),
+        ("H shipping case outside, H packing case c", 1),
+        ("H packing pallet case, H shipping pallet outside, H receiving pallet returned", 1),
+        ("H dispensing case, H receiving case returned", 1),
+        ("H unpacking case, H packing case c, H shipping case outside", 0),
+        ("H shipping d P, H shipping case outside, H receiving case returned", 0),
+        ("H packing pallet case c, H unpacking pallet case, H shipping pallet outside", 0),
+    ],
+)
+def test_a_recall_finds_who_got_a_container_that_is_packed_late(
+    chain: SupplyHarness, text: str, count: int, scope: str
+) -> None:
+    assert chain.commission("manufacturer", pack("d"), lot="L2", event_time_ms=0).ok
+    story = begin(chain, f"M shipping case c d H, H receiving case c d, H packing case d, {text}")
+    late = story.pop(2)
+    assert all(chain.capture(*each).ok for each in (*story, late))
+    assert recipients(chain, scope) == count
+
+
+def test_a_recall_finds_the_patient_of_a_kit_that_was_changed_since(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", pack("d"), lot="L2", event_time_ms=0).ok
+    uses = "H dispensing case, H receiving case returned, H unpacking case d"
+    story = begin(chain, f"M packing case d, M shipping case H, H receiving case, {uses}")
+    late = story.pop(3)
+    assert all(chain.capture(*each).ok for each in (*story, late))
+    assert recipients(chain, lot("L2")) == 1
+
+
+def recipients(chain: SupplyHarness, scope: str) -> int:
+    """Recalls `scope`, and counts the hospital's patients and outside customers that it finds."""
+    assert chain.submit("manufacturer-admin", recall(scope)) == OK
+    pages = (dispensings(chain.state, RECALL, "hospital", 9, index=i) for i in (DISPENSING, EXPORT))
+    return sum(len(each.dispensings) for each in pages)
+
+
+@pytest.mark.parametrize("scan", ["H receiving a", "H stocking a"])
+@pytest.mark.parametrize("lie", ["unpacking case a", "unpacking pallet", "shipping a P"])
+def test_postdating_takes_back_no_scanned_pack(chain: SupplyHarness, lie: str, scan: str) -> None:
+    truth = f"M packing pallet case, H receiving pallet, {scan}"
+    story = begin(chain, f"{truth}, M packing pallet c, M {lie}, M shipping pallet H")
+    assert all(chain.capture(*story[each]).ok for each in (0, 3, 5, 1, 2))
+    chain.capture(*story[4])
+    assert chain.custody(pack("a")).custodian == "hospital"
+
+
+@pytest.mark.parametrize("lie", ["unpacking case a", "shipping a P"])
+def test_a_member_can_hold_a_pack_that_was_taken_from_it(chain: SupplyHarness, lie: str) -> None:
+    late, *rest = begin(chain, f"M {lie}, M shipping case H, H receiving case")
+    assert all(chain.capture(*each).ok for each in (*rest, late))
+    for who, item, is_held in (("W", "a", False), ("H", "c", False), ("H", "a", True)):
+        assert chain.submit(f"{MEMBERS[who]}-admin", suspect_report(pack(item), who + item)) == OK
+        assert bool(chain.custody(pack(item)).holds) == is_held
