@@ -17,6 +17,7 @@ from ledger.schema.goods import (
     EventNumber,
 )
 from ledger.schema.table import Table
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export, names_patient
 from ledger.supply.naming import ANY_GOODS, names_in, wider_class
@@ -36,7 +37,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     state, member = context.state, context.organization
     given = _with_passed(context, given)
     for index in indexes_of(context):
-        for content in given.contents() or (Content(ANY_GOODS, 1, None),):
+        for content in _bounded(given) or (Content(ANY_GOODS, 1, None),):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
         for item in () if context.action.binding else context.named():
@@ -60,7 +61,7 @@ def add_late_contents(context: EventContext, container: str) -> None:
                 context.tally(item, entry, given)
                 if entry.packed is None or entry.packed.container != container:
                     given.count(item)  # A recall by serial number cannot find the container.
-        for each in given.contents():
+        for each in _bounded(given):
             state.meter.spend(_ENTRY_COST)
             key = each.item_class, handover.member, handover.number
             if index.get(state, *key) is None:
@@ -77,6 +78,13 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
         for name in names:
             if index.get(context.state, name, context.organization, number) is not None:
                 index.put(context.state, name, context.organization, number, entry=None)
+
+
+def _bounded(given: Tally) -> tuple[Content, ...]:
+    """Returns the goods in `given`, with no more than a lot can have. A late event counts goods
+    twice if one of its containers has since been packed into another."""
+    given.amounts = {name: min(count, LOT_MILLIONTHS_MAX) for name, count in given.amounts.items()}
+    return given.contents()
 
 
 def _with_passed(context: EventContext, given: Tally) -> Tally:

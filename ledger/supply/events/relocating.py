@@ -11,6 +11,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import EXPORT, HELD_BY_CUSTODIAN, ITEM, Content, DispensingEntry, Packed
 from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import class_holds
 from ledger.supply.events.event_context import EventContext
@@ -112,6 +113,8 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None
         tally.add(change, sign)
         context.check_lots(len(tally.classes()))
         if min([0, *tally.pieces.values(), *tally.amounts.values()]) < 0:
+            raise overtaken()
+        if max([0, *tally.amounts.values()]) > LOT_MILLIONTHS_MAX:
             raise overtaken()
         return tally.contents()
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.late import LATE_MS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
@@ -401,3 +402,17 @@ def test_a_member_can_hold_a_pack_that_was_taken_from_it(chain: SupplyHarness, l
     for who, item, is_held in (("W", "a", False), ("H", "c", False), ("H", "a", True)):
         assert chain.submit(f"{MEMBERS[who]}-admin", suspect_report(pack(item), who + item)) == OK
         assert bool(chain.custody(pack(item)).holds) == is_held
+
+
+@pytest.mark.parametrize("late", ["M shipping case pallet outside", "M packing c case pallet"])
+def test_goods_that_are_counted_twice_fit_in_the_index(chain: SupplyHarness, late: str) -> None:
+    most, sold = quantities((lot("L2"), 10**15 - 1, -6, "")), "c" if " c " in late else "b"
+    assert chain.commission("manufacturer", lot="L2", quantities=most, event_time_ms=0).ok
+    before = "M packing case 1, M packing pallet a, M unpacking case b"
+    after = f"M shipping {sold} outside, M receiving {sold} case pallet returned"
+    (who, filling), *story = begin(chain, f"{before}, {late}, {after}, M packing pallet case")
+    story.append(story.pop(2))
+    for each in ((who, replace(filling, quantities=most)), *story):
+        assert chain.capture(*each) == OK
+    amounts = [it.amount for _, it in EXPORT.scan(chain.state) if it.amount]
+    assert max(map(millionths, amounts)) == LOT_MILLIONTHS_MAX
