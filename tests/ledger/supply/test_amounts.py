@@ -20,7 +20,6 @@ PIECES_ALONE: Final = {
     ("ledger/supply/tallies.py", "count"),
     ("node/api/routes/supply.py", "_dispensed_items"),
     ("ledger/supply/holdings.py", "_count_unnamed"),
-    ("ledger/supply/holdings.py", "packs"),
 }
 """The functions that may read pieces without amounts, because they only add or name them, or deal
 only with serialized packs that were dispensed by lot."""
