@@ -1,4 +1,4 @@
-"""Keeps a member from passing on more of a lot than it got (ADR 0078).
+"""Keeps a member from passing on more of a lot than it got (ADR 0077).
 
 A late shipping can take goods that later events have used up, because they came back in between.
 Until that return is reported, the sender is in *debt*, and what it shipped is *unbacked*. Unbacked

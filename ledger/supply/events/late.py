@@ -1,4 +1,4 @@
-"""Applies a *late* event, one that arrives after events that happened later (ADR 0077).
+"""Applies a *late* event, one that arrives after events that happened later (ADR 0076).
 
 A late event is judged by who had the goods at its time, and never overrides a later event that
 names the same item. For such an item, it only completes the history. An item that merely traveled

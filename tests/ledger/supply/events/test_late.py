@@ -1,6 +1,6 @@
 """A late event is judged as of its time, and never overrides a later one.
 
-See invariant 9 in docs/ledger.md, and ADR 0077.
+See invariant 9 in docs/ledger.md, and ADR 0076.
 """
 
 from itertools import permutations

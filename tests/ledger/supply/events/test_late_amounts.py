@@ -1,4 +1,4 @@
-"""Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0078)."""
+"""Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
 from itertools import permutations
 from typing import Any
