@@ -76,7 +76,7 @@ RESULT_CATEGORIES: Final = _table(
 )
 """The category of the results of each department (HL7 v2 table 0074)."""
 INTERPRETATIONS: Final = ("L", "H", "LL", "HH", "<", ">", "N", "A", "AA", "S", "R", "I")
-"""The abnormal result flags (HL7 v2 table 0077) that mean the same in FHIR."""
+"""The abnormal result flags (HL7 v2 table 0078) that mean the same in FHIR."""
 DOCUMENT_STATUSES: Final = _table(preliminary="DI DO IP IN PA", final="AU LA")
 DOCUMENT_AVAILABILITIES: Final = _table(current="AV UN", superseded="OB", entered_in_error="CA")
 
