@@ -1,6 +1,7 @@
 """Patients and proxies create, recover and replace their keys in the web app."""
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -106,37 +107,46 @@ def is_shut_out(phone: Page) -> None:
     shows(phone, "This key is not accepted here")
 
 
-def test_new_patient_creates_a_key_on_their_own_phone(
-    devices: Devices, consortium: Consortium, clerk: str, officer: Page
-) -> None:
-    desk, phone = devices.open(clerk), devices.open(None)
+def request_first_phone(
+    desk: Page, phone: Page, officer: Page, inspect: Callable[[Page], None]
+) -> str:
+    """Registers a patient, whose phone then waits for approval. Returns the compared characters."""
     go(desk, "Front desk")
     desk.get_by_label("Given names").fill("Mira")
     desk.get_by_label("Family name").fill("Okonkwo")
     desk.get_by_label("Born on").fill("1984-03-09")
-    check(desk)
+    inspect(desk)
     press(desk, "Register")
     shows(desk, "Mira Okonkwo", "has not connected a phone yet")
     show_code(desk)
     go(phone, "I am new here")
     photograph(desk, phone)
     shows(phone, "Hospital A invites you")
-    check(desk)
-    check(phone)
+    inspect(desk)
+    inspect(phone)
     press(phone, "Create my key")
     shows(desk, "same characters")
-    check(desk)
-    check(phone)
+    inspect(desk)
+    inspect(phone)
     compared = compare(desk, phone)
     keep(phone, again="something else")
     shows(phone, "do not match")
-    check(phone)
+    inspect(phone)
     keep(phone)
     shows(desk, "needs a privacy officer's approval", compared)
     shows(phone, "A privacy officer must now approve")
     shows(officer, "needs your approval", compared)
     for each in (desk, phone, officer):
-        check(each)
+        inspect(each)
+    return compared
+
+
+def test_new_patient_creates_a_key_on_their_own_phone(
+    devices: Devices, consortium: Consortium, clerk: str, officer: Page
+) -> None:
+    desk, phone = devices.open(clerk), devices.open(None)
+    # On a busy machine, checking each page would outlast the minute allowed for the approval.
+    compared = request_first_phone(desk, phone, officer, lambda _: None)
     approve_change(officer, "First phone", desk.url.partition("patient=")[2])
     shows(desk, "has connected a phone")
     wallet = read_sheet(devices, phone)
@@ -455,3 +465,9 @@ def test_unlocked_session_asks_again_before_the_sheet_a_key_or_a_proxy(
     reads(phone, EARLIER)
     phone.goto(devices.url(None, "account/sheet"))
     shows(phone, "Is it really you?")
+
+
+def test_pages_for_a_first_phone_are_accessible(
+    devices: Devices, clerk: str, officer: Page
+) -> None:
+    request_first_phone(devices.open(clerk), devices.open(None), officer, check)
