@@ -125,7 +125,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
     caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
-    gaps: list[RecordGap] = [] if call.backend.can_commit() else ["behind"]
+    gaps: list[RecordGap] = [] if app[CHAIN].can_commit() else ["behind"]
     page = await affected_patients(
         Context(app[RESOURCES], caller),
         recall,

@@ -15,6 +15,7 @@ from ledger.schema.supply_fields import (
     EVENT_LOTS_MAX,
     GROUPS_MAX,
     LOTS_MAX,
+    NAMES_MAX,
     OUTSIDE_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
@@ -534,7 +535,7 @@ class RemarkEntry(Record, frozen=True):
 class PackedItemsEntry(Record, frozen=True):
     """The items that a packing event lists, from which a late emptying finds the old contents."""
 
-    items: ItemGroups
+    items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX)]
 
 
 class EmptiedEntry(Record, frozen=True):
@@ -796,7 +797,9 @@ EVENT: Final = Table("event/", EventEntry, uint64("number"))
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
 """What the ledger inferred from each event, such as an unreported unpacking, by item or lot. It is
 kept so that the event can be reversed."""
-PACKED_ITEMS: Final = Table("packed-items/", PackedItemsEntry, uint64("event"))
+PACKED_ITEMS: Final = Table(
+    "packed-items/", PackedItemsEntry, uint64("event"), LARGE_ENTRY_BYTES_MAX
+)
 """The items of each packing event."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""

@@ -11,7 +11,6 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import latest
-from ledger.supply.naming import names_in
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -116,7 +115,7 @@ class Timeline:
         for move in self._moves_of(container):
             if move.is_filling and move.at_ms <= at_ms and all(it <= move[:2] for it in emptied):
                 entry = PACKED_ITEMS.get(self._state, move.number)
-                names = dict.fromkeys(names_in(entry.items if entry else ()))
+                names = dict.fromkeys(entry.items if entry else ())
                 self._count_reads(len(names))
                 packed |= names
         return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]

@@ -88,9 +88,9 @@ class SupplyCommands(MemberCommands):
         """Commissions packs and delivers them to hospital A."""
         packs = self.commission(size)
         self.capture(
-            "manufacturer", events.shipping("manufacturer", packs, "hospital-a", 1_700_000_000_001)
+            "manufacturer", events.shipping("manufacturer", packs, "hospital-a", 1_700_000_000_000)
         )
-        self.capture("hospital-a", events.receiving("hospital-a", packs, 1_700_000_000_002))
+        self.capture("hospital-a", events.receiving("hospital-a", packs, 1_700_000_000_000))
         return packs
 
     def locate(self, name: str) -> Any:

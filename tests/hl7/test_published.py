@@ -13,7 +13,7 @@ from fhirpathpy.models import models
 
 from gateway.fhir.definitions import type_definition
 from gateway.fhir.invariants import violations
-from gateway.fhir.supported import SUPPORTED
+from gateway.fhir.supported import GOODS_TYPES, SUPPORTED
 from gateway.fhir.validation import parse_resource
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults
@@ -75,7 +75,11 @@ async def test_capability_statement_has_every_r4_parameter(
     }
     assert {name for _, name, _ in published - announced} == UNSUPPORTED.keys()
     assert announced - published == {each[:3] for each in US_CORE} | {
-        ("Bundle", "patient", "reference")
+        ("Bundle", "patient", "reference"),
+        *product(GOODS_TYPES, ("gtin", "lot", "serial"), ["token"]),
+        ("ChargeItem", "status", "token"),
+        ("DeviceUseStatement", "status", "token"),
+        ("Procedure", "device", "reference"),
     }
     page = (Path(__file__).parents[2] / "docs" / "fhir-search.md").read_text()
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []

@@ -241,7 +241,9 @@ class _Steps:
         if found is not None and parent != context.borrowed and _is_at_hand(context, found):
             self._note(found, is_inside=False)
             PACKED_ITEMS.put(
-                context.state, context.number, entry=PackedItemsEntry(context.action.items)
+                context.state,
+                context.number,
+                entry=PackedItemsEntry(tuple(names_in(context.action.items))),
             )
 
     def _date_arrival(self, found: Custody) -> None:

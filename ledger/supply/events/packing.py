@@ -47,7 +47,9 @@ def pack(context: EventContext) -> bool:
     packer.close()
     if context.action.items and not context.action.declares_error:
         PACKED_ITEMS.put(
-            context.state, context.number, entry=PackedItemsEntry(context.action.items)
+            context.state,
+            context.number,
+            entry=PackedItemsEntry(tuple(names_in(context.action.items))),
         )
     return packer.is_new
 

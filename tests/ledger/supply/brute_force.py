@@ -64,6 +64,8 @@ class Sheet:
     """Loose amounts in transit to each member."""
     handed_out: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
     """Loose amounts that each member dispensed."""
+    ward: defaultdict[str, Pot] = field(default_factory=lambda: defaultdict(Counter))
+    """Loose amounts that each member dispensed and has not administered."""
     made_from: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     joined: defaultdict[tuple[str, bytes], tuple[set[str], set[str]]] = field(
         default_factory=lambda: defaultdict(lambda: (set(), set()))
@@ -164,6 +166,10 @@ def _read(sheet: Sheet, who: str, event: SupplyCapture) -> None:  # noqa: C901, 
             sheet.given.append(Given(who, event.tag, frozenset(lots)))
             if event.binding and event.disposition != "partially_dispensed":
                 sheet.ended.update(dict.fromkeys(items, "given"))
+                if step == "dispensing":
+                    sheet.ward[who].update(pot)
+                elif step == "administering":  # Dispensed goods have already left the stock.
+                    pot, sheet.ward[who] = pot - sheet.ward[who], sheet.ward[who] - pot
                 sheet.loose[who].subtract(pot)
                 sheet.handed_out[who].update(pot)
         case "object", _, "destroying":
