@@ -109,17 +109,17 @@ def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEn
         STOCKED.put(state, location, item_class, entry=entry)
 
 
-def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -> bool:
+def hold_amount(request: Request, item_class: str, location: str, *, held: bool) -> bool:
     """Sets or lifts a quality hold on the unpacked amount of a lot at `location`. Returns True if
-    anything changed."""
+    the amount on hold changed."""
+    state = request.state
     entry = HOLDING.get(state, item_class, location)
     if entry is None or entry.amount is None:
         return False
     loose = amount_of(loose_at(state, item_class, location), entry.amount.unit) if held else None
-    if entry.held == loose:
-        return False
-    put_holding(state, item_class, location, replace(entry, held=loose))
-    return True
+    held_ms = request.block.timestamp_ms if loose else 0
+    put_holding(state, item_class, location, replace(entry, held=loose, held_ms=held_ms))
+    return entry.held != loose
 
 
 def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
@@ -151,8 +151,8 @@ class Moves:
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
-        self._hold_changes: dict[tuple[str, str], int] = {}
-        """The change in the amount on quality hold, in millionths, for each (lot, location)."""
+        self._hold_changes: dict[tuple[str, str], tuple[int, int]] = {}
+        """The change in the amount on hold, in millionths, and its time, by (lot, location)."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
@@ -204,12 +204,13 @@ class Moves:
         _, count, packed = self._changes.get((lot, location), (0, 0, 0))
         return sums.count + count, sums.count + count - sums.packed - packed
 
-    def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Puts the unpacked amounts in `tally` on hold at `location` (releases if `sign` is -1)."""
+    def hold(self, tally: Tally, location: str, at_ms: int, sign: int = 1) -> None:
+        """Puts the unpacked amounts in `tally` on hold at `location`, as of `at_ms`. If `sign` is
+        -1, releases them, unless there has been a hold since then."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
-            self._hold_changes[item_class, location] = sign * count
+            self._hold_changes[item_class, location] = sign * count, at_ms
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Marks the amounts in `tally` at `location` as packed, or as unpacked if `sign` is -1."""
@@ -235,6 +236,7 @@ class Moves:
         self,
         request: Request,
         fields: Mapping[str, str],
+        at_ms: int,
         *,
         held_too: bool,
         held_first: bool,
@@ -243,10 +245,12 @@ class Moves:
 
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
         can move only if `held_too` is true, and stay on hold at their destination. They are taken
-        before the other amounts if `held_first` is true, and otherwise after them.
+        before the other amounts if `held_first` is true, and otherwise after them. `at_ms` is the
+        time of the moves.
         """
         state = request.state
         arrived: dict[tuple[str, str], int] = {}
+        dates: dict[tuple[str, str], int] = {}
         left: dict[tuple[str, str], _Sums] = {}
         # Iterate in the event's order, so that every node reports the same short lot.
         for at, (pieces, count, packed) in self._changes.items():
@@ -265,6 +269,7 @@ class Moves:
                 target = self._targets.get(at)
                 if target is not None:
                     arrived[at[0], target] = arrived.get((at[0], target), 0) + gone
+                    dates[at[0], target] = max(dates.get((at[0], target), 0), sums.held_ms, at_ms)
             field = fields.get(at[0], "quantities")
             if sums.count < sums.packed:
                 raise Rejected("supply.not_enough", field)
@@ -273,7 +278,11 @@ class Moves:
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
         for at, sums in left.items():
-            held = max(sums.held + arrived.get(at, 0) + self._hold_changes.get(at, 0), 0)
+            change, change_ms = self._hold_changes.get(at, (0, 0))
+            held_ms = max(sums.held_ms, dates.get(at, 0), change_ms if change > 0 else 0)
+            if change_ms < held_ms:
+                change = max(change, 0)
+            held = max(sums.held + arrived.get(at, 0) + change, 0)
             held = min(held, sums.count - sums.packed)
             unit = sums.unit or self._units.get(at[0], "")
             after = HoldingEntry(
@@ -281,6 +290,7 @@ class Moves:
                 amount_of(sums.count, unit),
                 amount_of(sums.packed, unit),
                 amount_of(held, unit),
+                held_ms=held_ms if held else 0,
             )
             put_holding(state, *at, after if sums.pieces or sums.count else None)
             _count_unnamed(state, at[1], at[0])
@@ -298,6 +308,7 @@ class _Sums:
     packed: int
     held: int
     unit: str | None
+    held_ms: int = 0
 
 
 def _sums(entry: HoldingEntry | None) -> _Sums:
@@ -307,4 +318,6 @@ def _sums(entry: HoldingEntry | None) -> _Sums:
         return _Sums(entry.pieces, 0, 0, 0, None)
     packed = 0 if entry.packed is None else millionths(entry.packed)
     held = 0 if entry.held is None else millionths(entry.held)
-    return _Sums(entry.pieces, millionths(entry.amount), packed, held, entry.amount.unit)
+    return _Sums(
+        entry.pieces, millionths(entry.amount), packed, held, entry.amount.unit, entry.held_ms
+    )

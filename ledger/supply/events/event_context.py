@@ -484,7 +484,9 @@ class EventContext:
         is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
         held_first = self.action.declares_error or not (is_loss or self.action.despite_hold)
         held_first = held_first and not is_count(self.action)
-        self.moves.write(self.request, fields, held_too=self._moves_held, held_first=held_first)
+        self.moves.write(
+            self.request, fields, self.at_ms, held_too=self._moves_held, held_first=held_first
+        )
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes.setdefault(lot, {})[location] = count
         for lot, gains in changes.items():

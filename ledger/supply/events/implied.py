@@ -529,7 +529,7 @@ class _Amounts:
         context.check_lots(self._shipments)
         arrivals.close()
         if quarantined_sources(context):
-            context.moves.hold(taken, context.organization)
+            context.moves.hold(taken, context.organization, context.at_ms)
         context.settle()
         context.shipment = None
         return bool(taken and unbacked(context.state, quantity.item_class, context.organization))

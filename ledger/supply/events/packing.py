@@ -341,7 +341,9 @@ class Unpacker:
         context.moves.pack(loose, context.organization, -1)
         if self._entry.holds:
             count_blocked(context.state, context.organization, loose.contents(), -1)
-            context.moves.hold(loose, context.organization)
+            context.moves.hold(
+                loose, context.organization, max(context.at_ms, self._entry.dated_ms)
+            )
 
     def _write(self, container: ContainerEntry) -> None:
         """Saves the container. If it is now empty and is not itself a product with a lot, lifts any

@@ -251,7 +251,7 @@ class Arrivals:
             context.moves.carry(arrival.carried, way, custodian)
             context.moves.move_loose(arrival.loose, way, custodian)
             if custodian != context.organization:
-                context.moves.hold(arrival.loose, custodian)
+                context.moves.hold(arrival.loose, custodian, context.at_ms)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             _date_void(context, number)

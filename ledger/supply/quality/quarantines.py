@@ -85,7 +85,7 @@ def lift(request: Request, action: QuarantineLift) -> None:
     entry = request.state.read(key, QUARANTINE)
     by_event = _is_held_by_event(request, action.subject, organization)
     amount_lifted = is_class(action.subject) and hold_amount(
-        request.state, action.subject, action.organization, held=False
+        request, action.subject, action.organization, held=False
     )
     lifted: tuple[Right, ...] = ()
     if entry is not None:

@@ -57,7 +57,7 @@ def report(request: Request, action: SuspectReport) -> None:
         if is_known and (organization == manufacturer or is_regulator(request)):
             _hold(request, entry)
         else:
-            hold_amount(request.state, action.item, organization, held=True)
+            hold_amount(request, action.item, organization, held=True)
         return
     found = custody_of(request.state, action.item)
     if found is None or found.status != "active":

@@ -11,14 +11,13 @@ the organization's whole stock of the lot. Only a person can lift that.
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import EVENT, HELD_BY_CUSTODIAN, HELD_BY_EVENT, HOLDING, LOT
+from ledger.schema.goods import HELD_BY_CUSTODIAN, HELD_BY_EVENT, LOT
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import class_holds, custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
-from ledger.supply.histories import latest
 from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.quality.cold_chain import is_outside_for_lots
@@ -27,7 +26,6 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
 
 def hold_unmatched(context: EventContext) -> None:
@@ -148,30 +146,7 @@ def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: b
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:
-        if not holds and _is_held_later(context, each.item_class, location):
-            continue
         if each.item_class not in context.unmatched and (lots is None or each.item_class in lots):
             amounts.add_amount(each.item_class, each.amount)
-    context.moves.hold(amounts, location, 1 if holds else -1)
+    context.moves.hold(amounts, location, context.at_ms, 1 if holds else -1)
     context.settle()
-
-
-def _is_held_later(context: EventContext, lot: str, location: str) -> bool:
-    """Returns True if an event that happened after this one may have put the member's quantity of
-    `lot` at `location` on hold."""
-    state = context.state
-    entry, holding = lot_of(state, lot), HOLDING.get(state, lot, location)
-    if entry is None or holding is None or holding.held is None:
-        return False
-    assert state.meter is not None, "only events release goods"
-    numbers = latest(state, lot, entry.history, LOOK_BACK_MAX)
-    for event in filter(None, (EVENT.get(state, each) for each in numbers)):
-        if event.recorded_ms <= context.at_ms:
-            return False
-        state.meter.spend(1)
-        is_later = is_effective(event) and time_of(event) > context.at_ms
-        is_ours = context.organization in {event.organization, event.receiver}
-        if is_later and is_ours and verdict_of(event) == "hold":
-            return True
-    # A flood of events must not push that event out of sight.
-    return len(numbers) == LOOK_BACK_MAX

@@ -346,6 +346,22 @@ def test_a_late_release_does_not_lift_a_later_hold_on_a_quantity(chain: SupplyHa
     assert chain.capture(*release) == chain.capture(*sale) == OK
 
 
+@pytest.mark.parametrize("seen", ["", "damaged"])
+def test_a_late_release_does_not_lift_a_suspect_report(chain: SupplyHarness, seen: str) -> None:
+    text = f"M shipping 5 W, W receiving 5 {seen}, W storing 5 conformant, W shipping 5 outside"
+    *delivery, release, sale = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in delivery)
+    assert chain.submit("wholesaler-admin", suspect_report(lot())) == chain.capture(*release) == OK
+    assert chain.capture(*sale).code == "supply.quarantined"
+
+
+def test_a_late_release_does_not_lift_the_hold_of_a_case(chain: SupplyHarness) -> None:
+    text = "M unpacking case 5, M storing 5 conformant, M storing case damaged, M shipping 10 out"
+    unpacking, release, damage, sale = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (damage, unpacking, release))
+    assert chain.capture(*sale).code == "supply.quarantined"
+
+
 @pytest.mark.parametrize("scope", [lot("L2"), pack("d")])
 @pytest.mark.parametrize(
     ("text", "count"),
