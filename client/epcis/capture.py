@@ -34,6 +34,7 @@ from client.epcis.planning import (
     CaptureOptions,
     CaptureTooLarge,
     PlannedEvent,
+    disputes,
     plan,
     recordings,
 )
@@ -351,9 +352,10 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
     for event in events:
         parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
         options = await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
-        if options and event.binding and await is_captured(ledger, [event]):
+        claims = await ledger.in_thread(partial(disputes, event, code))
+        if (options or claims) and event.binding and await is_captured(ledger, [event]):
             continue
-        for substitute in options:
+        for substitute in (*claims, *options):
             if await _commit_parts(ledger, substitute):
                 recorded = True
                 if substitute.id == event.id:

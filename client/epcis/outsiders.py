@@ -4,7 +4,6 @@ Companies outside the consortium are not registered: any GLN that no member owns
 Only the encrypted event documents name the companies, so the ledger cannot make these checks.
 """
 
-import dataclasses
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from hashlib import sha256
 from typing import Final
@@ -14,11 +13,10 @@ from msgspec.structs import replace
 from chain.errors import InvalidMessage
 from client.dispensing import tags_of
 from client.epcis.events import Event, Typed
-from client.epcis.facts import capture_of, products_named, receiver_of
+from client.epcis.facts import products_named, receiver_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.master_data import ProductData
 from client.epcis.planning import PlannedEvent
-from client.event_capture import NO_CONTENT
 from client.wallets.wallet import Wallet
 from ledger.ids import intake_record
 from ledger.schema.goods import ProductLabel, SupplyCapture
@@ -39,13 +37,6 @@ def glns_of(parties: Sequence[Typed]) -> list[str]:
     return list(dict.fromkeys(each.id.gln for each in parties if each.id.gln))
 
 
-def _outline(event: Event) -> SupplyCapture:
-    """Returns a partial `supply.capture` action for `event`, which is enough to tell which ledger
-    rule applies and which lot the event concerns. Never raises."""
-    timeless = dataclasses.replace(event, event_time_ms=0)
-    return capture_of(timeless, bytes(32), NO_CONTENT, {}, binding=False)
-
-
 def as_intake(
     planned: Sequence[PlannedEvent],
     file: bytes,
@@ -62,7 +53,7 @@ def as_intake(
     found, expiry = [], dict[tuple[str, str], int]()
     for each in planned:
         event = each.parsed()
-        outline, gtins = _outline(event), products_named(event)
+        outline, gtins = each.outline(event), products_named(event)
         effect, labels = rule_of(outline).effect, []
         if effect == "commission":
             labels = [ProductLabel(gtin, *products[gtin]) for gtin in gtins if gtin in products]
@@ -112,7 +103,7 @@ def addressed(
         if b"shipping" not in each.document and b"sourceList" not in each.document:
             continue
         event = each.parsed()
-        outline, sources = _outline(event), set(glns_of(event.sources))
+        outline, sources = each.outline(event), set(glns_of(event.sources))
         rule = rule_of(outline)
         is_receipt = each.binding and rule.who == "receiver"
         if is_receipt and sources and sources.isdisjoint(parties):
@@ -146,7 +137,7 @@ def is_return(planned: PlannedEvent) -> bool:
     if not planned.binding or RETURNED.encode() not in planned.document:
         return False
     event = planned.parsed()
-    outline = _outline(event)
+    outline = planned.outline(event)
     is_count = SURPLUS in outline.conditions and not event.sources
     is_returned = outline.disposition == RETURNED and not is_count
     return is_returned and rule_of(outline).effect == "receive" and not outline.declares_error

@@ -4,6 +4,7 @@ The plan says which events are captured, in which order, and which substitute ev
 if the ledger rejects them. The module does no I/O.
 """
 
+import dataclasses
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,18 +21,18 @@ from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Event, EventType
-from client.epcis.facts import capture_of, is_adverse, step_of
+from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Kind
 from client.epcis.parts import derived_id, is_divided, parts_of
-from client.event_capture import Visibility
+from client.event_capture import NO_CONTENT, Visibility
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
-from ledger.supply.events.steps import DISPENSING_STEPS
+from ledger.supply.events.steps import is_given
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -51,6 +52,8 @@ _ABOUT_ONE_ITEM: Final = (
 )
 """The error codes that mean an event was rejected because of a single item or lot in it."""
 _LIMITS: Final = (EVENT_TOO_LARGE, "supply.too_many_")
+_DISPUTED_MAX: Final = 200
+"""The most items in one dispute, which then fits in a transaction under any parameters."""
 _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
@@ -112,6 +115,7 @@ class PlannedEvent(Redacted, frozen=True):
     place: str = ""
     despite_hold: bool = False
     may_wait: bool = False
+    disputes: bool = False
 
     @property
     def label(self) -> str:
@@ -128,6 +132,12 @@ class PlannedEvent(Redacted, frozen=True):
     def parsed(self) -> Event:
         (event,) = parse_document(self.document).events
         return event
+
+    def outline(self, event: Event) -> SupplyCapture:
+        """Returns a partial action for `event`, the parsed form of this planned event. It is enough
+        to tell which ledger rule applies and which lot the event concerns. Never raises."""
+        timeless, tag = dataclasses.replace(event, event_time_ms=0), next(iter(self.tags), None)
+        return capture_of(timeless, bytes(32), NO_CONTENT, {}, binding=False, tag=tag)
 
     def action(
         self,
@@ -152,6 +162,7 @@ class PlannedEvent(Redacted, frozen=True):
             due_ms=self.due_ms,
             despite_hold=self.despite_hold,
             may_wait=self.may_wait,
+            disputes=self.disputes,
         )
 
 
@@ -220,7 +231,7 @@ def recordings(
     if the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
     """
     parsed = event.parsed()
-    is_given = step_of(parsed.biz_step) in DISPENSING_STEPS
+    is_dose = is_given(event.outline(parsed))
     is_sold = parsed.biz_step == "shipping" and not any(
         each.id.gln in parties for each in parsed.destinations
     )
@@ -228,7 +239,7 @@ def recordings(
     if not is_authorized or event.vouched:
         return ()
     is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
-    is_report = event.binding and parsed.error_declaration is None and not (is_given or is_sold)
+    is_report = event.binding and parsed.error_declaration is None and not (is_dose or is_sold)
     is_report = is_report and (is_measured or is_adverse(parsed))
     if parsed.biz_step == "receiving" and event.may_wait and code in EARLY and not parsed.epcs:
         # An amount that has not arrived yet gets its hold when the receipt is accepted.
@@ -236,11 +247,11 @@ def recordings(
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION
-    if not (is_given or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
+    if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
     if parsed.error_declaration is not None and code != "supply.unknown_event":
         return ()  # The event that this error declaration corrects is not a recording.
-    untagged = (NO_PATIENT,) if is_given else ()
+    untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
     # Events without IDs are identical if two patients get the same medicine at the same time.
     fallback_id = _fallback_id(event)
@@ -255,6 +266,46 @@ def recordings(
     return *observed, recording, fallback
 
 
+def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:
+    """Returns recordings which insist that the member has the items of `event`, if its rejection
+    `code` is final and can mean that a late event took them. The ledger accepts such a recording
+    only if one did, and then holds those items as suspect."""
+    if event.may_wait or event.vouched or not event.binding or code not in EARLY:
+        return []
+    parsed = event.parsed()
+    if parsed.error_declaration is not None:
+        return []
+    seen, base_id, found = _sighting(parsed), _fallback_id(event), []
+    items = cast("list[Value]", seen["epcList"])
+    for start in range(0, len(items), _DISPUTED_MAX):
+        event_id = derived_id(base_id, f"dispute {start}")
+        part = {**seen, "eventID": event_id, "epcList": items[start : start + _DISPUTED_MAX]}
+        recording = PlannedEvent(
+            event.index, event_id, canonical(part), False, event.visibility, ()
+        )
+        found.append(replace(recording, disputes=True))
+    return found
+
+
+def _sighting(event: Event) -> dict[str, Value]:
+    """Returns the JSON of an inspection of the items of `event`, at the same time and place."""
+    raw, kept = event.raw, ("eventTime", "eventTimeZoneOffset", "readPoint", "bizLocation")
+    parent = [raw["parentID"]] if event.parent else []
+    return {
+        **{name: raw[name] for name in kept if name in raw},
+        "@context": list(event.context),
+        "type": "ObjectEvent",
+        "action": "OBSERVE",
+        "bizStep": "inspecting",
+        # A rejected transformation has made no outputs, so the ledger still has only its inputs.
+        "epcList": _listed(event, "epcList", "childEPCs", "inputEPCList") + parent,
+    }
+
+
+def _listed(event: Event, *names: str) -> list[Value]:
+    return [each for name in names for each in cast("list[Value]", event.raw.get(name, []))]
+
+
 def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
     """Returns an OBSERVE event to capture instead of `event`, a rejected report about the condition
     of goods. `parsed` is the parsed form of `event`.
@@ -264,23 +315,13 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
     the ledger checks them against the product's limits.
     """
     raw, event_id = parsed.raw, derived_id(_fallback_id(event), "holding")
-
-    def listed(*names: str) -> list[Value]:
-        return [each for name in names for each in cast("list[Value]", raw.get(name, []))]
-
-    parent = [raw["parentID"]] if parsed.parent else []
     own = "disposition" if is_adverse(parsed) else "sensorElementList"
-    kept = ("eventTime", "eventTimeZoneOffset", "readPoint", "bizLocation", own)
     holding: dict[str, Value] = {
-        **{name: raw[name] for name in kept if name in raw},
-        "@context": list(parsed.context),
+        **_sighting(parsed),
         "eventID": event_id,
-        "type": "ObjectEvent",
-        "action": "OBSERVE",
+        **({own: raw[own]} if own in raw else {}),
         "bizStep": "holding" if is_adverse(parsed) else "inspecting",
-        # A rejected transformation has made no outputs, so the ledger still has only its inputs.
-        "epcList": listed("epcList", "childEPCs", "inputEPCList") + parent,
-        "quantityList": listed("quantityList", "childQuantityList", "inputQuantityList"),
+        "quantityList": _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList"),
     }
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()

@@ -184,7 +184,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
     A `heavy` event weighs more, and may therefore move more lots and search more containers.
     `shipper` is the member whose shipment the event voids. `despite_hold` admits that goods on
-    quality hold were given to a patient, so that they leave the stock.
+    quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
+    says that the sender has items which another member's late event took, and makes them suspect.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -218,6 +219,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     heavy: bool = False
     shipper: MemberId | None = None
     despite_hold: bool = False
+    disputes: bool = False
 
     @property
     def declares_error(self) -> bool:

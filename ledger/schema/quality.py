@@ -263,7 +263,8 @@ class SuspectEntry(Record, frozen=True):
     genuine.
 
     `cleared` is how many times the item had been found genuine before the report. The report is
-    closed once the item's `SuspicionEntry` counts more such findings than that.
+    closed once the item's `SuspicionEntry` counts more such findings than that. `taker` is the
+    member whose late event took the item from the reporter, if any.
     """
 
     organization: MemberId
@@ -272,6 +273,7 @@ class SuspectEntry(Record, frozen=True):
     reported_ms: Milliseconds
     cleared: Unsigned
     note: Hash | None
+    taker: MemberId | None = None
 
 
 class SuspicionEntry(Record, frozen=True):

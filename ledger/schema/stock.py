@@ -163,10 +163,11 @@ class UnnamedEntry(Record, frozen=True):
 
 
 class CorrectedEntry(Record, frozen=True):
-    """When a sender's late event last changed a member's goods, and if one ever took some away."""
+    """When a sender's late event last changed a member's goods. `taken` has the numbers of the
+    first and the last event that took some away, if any did."""
 
     at_ms: Milliseconds
-    has_taken: bool
+    taken: tuple[Unsigned, Unsigned] | None
 
 
 CORRECTED: Final = Table(

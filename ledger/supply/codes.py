@@ -288,6 +288,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask the sender to void the shipment. If you are its receiver, name your own GLN as "
             "the destination.",
         ),
+        "supply.not_taken": Explanation(
+            "The event disputes items, but no late event has taken any of them from you.",
+            "Report the items as suspect, which alerts their custodian and their manufacturer.",
+        ),
         "supply.not_undoable": Explanation(
             (
                 "The event cannot be reversed, because a later event depends on it or events of "

@@ -3,6 +3,8 @@
 A page is written once, when it is full, so adding an event has a constant cost.
 """
 
+from bisect import bisect_left
+from collections.abc import Iterator
 from typing import Final
 
 from ledger.schema.goods import (
@@ -44,6 +46,19 @@ def latest(
         page -= 1
         events = _page(state, subject, page)
     return tuple(found)
+
+
+def numbers_between(
+    state: EntryReader, subject: str, history: History, first: int, last: int
+) -> Iterator[EventNumber]:
+    """Yields an item's or lot's event numbers from `first` to `last`, oldest first."""
+    start = bisect_left(range(history.pages), first, key=lambda it: _page(state, subject, it)[-1])
+    for page in range(start, history.pages + 1):
+        numbers = _page(state, subject, page) if page < history.pages else history.events
+        for number in numbers[bisect_left(numbers, first) :]:
+            if number > last:
+                return
+            yield number
 
 
 def _page(state: EntryReader, subject: str, page: int) -> tuple[EventNumber, ...]:

@@ -10,7 +10,7 @@ from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, PACKED_ITEMS, R
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
-from ledger.supply.histories import latest
+from ledger.supply.histories import NO_HISTORY, latest
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -59,9 +59,11 @@ def is_effective(event: EventEntry) -> bool:
 
 
 class Timeline:
-    """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries."""
+    """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries. With
+    `before`, it ignores the event with that number and those that arrived after it."""
 
-    def __init__(self, state: EntryReader) -> None:
+    def __init__(self, state: EntryReader, before: int | None = None) -> None:
+        self._before = before
         self._state = state
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
@@ -148,7 +150,9 @@ class Timeline:
         """Returns the moves that took everything out of `container`, oldest first."""
         if container not in self._emptyings:
             entry, moves = CONTAINER.get(self._state, container), self._moves_of(container)
-            generations = range(0 if entry is None else entry.generation)[::-1][: len(moves)]
+            generations = range(0 if entry is None else entry.generation)[::-1]
+            if self._before is None:
+                generations = generations[: len(moves)]
             found = [EMPTIED.get(self._state, container, each) for each in generations]
             numbers = [each.event for each in found if each is not None]
             remarks = ((it.number, REMARK.get(self._state, it.number, container)) for it in moves)
@@ -164,7 +168,8 @@ class Timeline:
     def _moves_of(self, item: str) -> list[Move]:
         if item not in self._moves:
             entry = ITEM.get(self._state, item)
-            numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX) if entry else ()
+            history = entry.history if entry else NO_HISTORY
+            numbers = latest(self._state, item, history, LOOK_BACK_MAX, self._before)
             self._count_reads(len(numbers))
             if len(numbers) == LOOK_BACK_MAX:
                 self._cut.add(item)

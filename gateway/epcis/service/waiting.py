@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from client.epcis.facts import hidden_name, step_of
+from client.epcis.facts import hidden_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Kind
 from client.epcis.planning import PlannedEvent
@@ -23,7 +23,7 @@ from ledger.schema.stock import CARD, UNNAMED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import custody_of
 from ledger.supply.debts import unbacked
-from ledger.supply.events.steps import DISPENSING_STEPS
+from ledger.supply.events.steps import is_given
 from ledger.supply.holdings import holdings_of
 from ledger.supply.naming import is_class
 from limits.budget import FairBudget
@@ -86,17 +86,18 @@ class Batch:
         """The business step and the time of each event, by its position in the document."""
         for planned in events:
             event = planned.parsed()
-            step = step_of(event.biz_step)
-            self.steps[planned.index] = step, event.event_time_ms
+            outline = planned.outline(event)
+            self.steps[planned.index] = outline.step, event.event_time_ms
             if event.error_declaration is not None:
                 self.declarations.append(planned)
                 continue
+            is_dose = is_given(outline)
             named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
             for each in filter(None, named):
                 key = serial_key(each.gtin) if each.kind is Kind.SGTIN else None
                 name = each.text if key is None else hidden_name(each, key, "items")
                 self.items.setdefault(name, event.event_time_ms)
-                if step in DISPENSING_STEPS or (planned.tags and step == "installing"):
+                if is_dose:
                     self.given.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}

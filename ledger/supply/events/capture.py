@@ -44,7 +44,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
 from ledger.supply.events.relocating import note_corrections
-from ledger.supply.events.steps import is_count, rule_of
+from ledger.supply.events.steps import is_count, is_given, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
@@ -81,12 +81,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     rule = rule_of(action)
     context = EventContext(request, organization, action, rule, number)
     _check_new(context)
-    # A wrong clock on a ward must not hide a patient from recalls.
-    may_be_misdated = not action.binding and (
-        rule.who == "dispenser" or rule.effect == "transform" or list(indexes_of(context))
-    )
-    if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
-        raise Rejected("supply.future_event", "event_time_ms")
+    _check_time(context)
     if action.vouched and action.binding and not action.declares_error:
         vouching.check_intake(context)
         if claims.contest(context):
@@ -108,9 +103,11 @@ def _capture(request: Request, action: SupplyCapture) -> None:
             # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
             raise Rejected("supply.captured_by_another", "event") from None
         raise
-    is_given = rule.who == "dispenser" and rule.effect == "finish"
-    if action.despite_hold and not (is_given and context.is_held):
+    is_used_up = is_given(action) and rule.effect == "finish"
+    if action.despite_hold and not (is_used_up and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
+    if action.disputes:
+        observing.dispute(context)
     note_corrections(context)
     _record(context, reversed_event)
 
@@ -129,6 +126,16 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
         check_fresh(request.state, author, content.category, author, content.epoch, now_ms)
     except Rejected as rejection:
         raise Rejected(rejection.code, f"content.{rejection.field}") from None
+
+
+def _check_time(context: EventContext) -> None:
+    action = context.action
+    # A wrong clock on a ward must not hide a patient from recalls.
+    may_be_misdated = not action.binding and (
+        is_given(action) or context.rule.effect == "transform" or list(indexes_of(context))
+    )
+    if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
+        raise Rejected("supply.future_event", "event_time_ms")
 
 
 def _check_new(context: EventContext) -> None:

@@ -16,12 +16,13 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 def facts_of(action: SupplyCapture) -> bytes:
     """Returns the hash of an event's content, which an event that reverses it must match. The hash
-    omits the ids, the encrypted document, the product names, the shipment's due time, and whether
-    the event is binding, is heavy, may wait or admits a hold."""
+    omits the ids, the encrypted document, the product names, the shipment's due time, and the
+    flags that say how the event was submitted."""
     # This hash is stored with the event. Changing the fields or encoding of `SupplyCapture` would
     # make all earlier events irreversible.
     bare = replace(
         action, event=_NO_KEY, declaration=None, content=_NO_CONTENT, labels=(), due_ms=None
     )
-    bare = replace(bare, binding=True, may_wait=False, heavy=False, despite_hold=False)
+    bare = replace(bare, binding=True, may_wait=False, heavy=False)
+    bare = replace(bare, despite_hold=False, disputes=False)
     return sha256(_CAPTURE.encode(bare)).digest()

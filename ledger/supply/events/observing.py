@@ -6,6 +6,7 @@ business steps of transport (`ledger.supply.events.steps`). An organization whos
 item can observe it anywhere.
 """
 
+from hashlib import sha256
 from typing import Final
 
 from chain.errors import Rejected
@@ -13,11 +14,14 @@ from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
 from ledger.supply.amounts import millionths
+from ledger.supply.custody import custody_of
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.holdings import has_goods
 from ledger.supply.quality.cold_chain import is_outside, is_signed
+from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import may_hold
+from ledger.supply.quality.suspects import mark_suspect
 from ledger.supply.tallies import Tally
 
 OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
@@ -33,6 +37,27 @@ def observe(context: EventContext) -> None:
     else:
         context.each_subject(see)
     observe_amounts(context)
+
+
+def dispute(context: EventContext) -> None:
+    """Makes the event's items suspect if another member's late event took them from this member,
+    because both claim to have them. Rejects the event if there are no such items."""
+    member, losses, is_disputed = context.organization, Losses(context.request), False
+    for item in dict.fromkeys(context.named()):
+        found = custody_of(context.state, item)
+        if found is None or may_hold(context.state, found.outer, member):
+            continue
+        if (taker := losses.taker_of(found)) is None:
+            continue
+        then, _ = context.timeline.locate(item, context.at_ms)
+        if then is not None and then.holder == member:
+            continue  # The member got the item on another trip, so both can be right.
+        context.touch_containers(found.containers)
+        cause = sha256(f"{context.number} {item}".encode()).digest()
+        mark_suspect(context.request, cause, member, item, "counterfeit", taker)
+        is_disputed = True
+    if not is_disputed:
+        raise Rejected("supply.not_taken", "disputes")
 
 
 def skip_strays(context: EventContext) -> None:

@@ -94,8 +94,10 @@ def note_corrections(context: EventContext) -> None:
             if change and member != context.organization:
                 key = member, lot, context.organization
                 old = CORRECTED.get(context.state, *key)
-                has_taken = change < 0 or (old is not None and old.has_taken)
-                CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, has_taken))
+                taken = None if old is None else old.taken
+                if change < 0:
+                    taken = (taken[0] if taken else context.number), context.number
+                CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
 
 
 def _location(context: EventContext, place: Place) -> str:

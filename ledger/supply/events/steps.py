@@ -61,7 +61,6 @@ _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
 """The values that the EPCIS `action` field may have in an event that dispenses or destroys a pack.
 Object events normally use `DELETE`, and transaction events (for a prescription, say) use `ADD`."""
 ADMINISTERING: Final = "administering"
-DISPENSING_STEPS: Final = (ADMINISTERING, "dispensing", "retail_selling")
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
@@ -78,7 +77,7 @@ TABLE: Final[tuple[Row, ...]] = (
     Row(
         _MOVED,
         _SEEN,
-        DISPENSING_STEPS,
+        (ADMINISTERING, "dispensing", "retail_selling"),
         Rule("use", "dispenser", held=False),
         (PARTIALLY_DISPENSED,),
     ),
@@ -168,6 +167,11 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 def names_patient(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event has the tag of a particular patient."""
     return event.tag is not None and event.tag != NO_PATIENT
+
+
+def is_given(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event gives its goods, or part of them, to a patient or a ward."""
+    return rule_of(event).who == "dispenser"
 
 
 def is_movement(action: SupplyCapture) -> bool:

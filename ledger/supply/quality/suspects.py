@@ -15,7 +15,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import HELD_SUSPECT, REMARK
+from ledger.schema.goods import HELD_SUSPECT
 from ledger.schema.quality import (
     SUSPECT,
     SUSPECT_HOLD,
@@ -26,19 +26,18 @@ from ledger.schema.quality import (
 )
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
-from ledger.supply.custody import Custody, custody_of, item_of, product_of
-from ledger.supply.histories import latest
+from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import hold_amount
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import (
     check_serial,
     manufacturer_of_class,
     manufacturer_of_item,
     may_hold,
 )
-from ledger.supply.timeline import LOOK_BACK_MAX
 
 _VERDICT: Final = b"verdict on a suspect item"
 _ID_BYTES: Final = 16
@@ -50,7 +49,11 @@ def report(request: Request, action: SuspectReport) -> None:
     if SUSPECT.get(request.state, action.report) is not None:
         raise Rejected("suspect.exists", "report")
     check_serial(request.state, action.item, "item")
-    entry = _keep(request, action.report, organization, action.item, action.reason, action.note)
+    found = custody_of(request.state, action.item)
+    taker = None if found is None else Losses(request).taker_of(found)
+    entry = _keep(
+        request, action.report, organization, action.item, action.reason, action.note, taker=taker
+    )
     if is_class(action.item):
         manufacturer = manufacturer_of_class(request.state, action.item)
         is_known = product_of(request.state, action.item) is not None
@@ -58,21 +61,13 @@ def report(request: Request, action: SuspectReport) -> None:
             _hold(request, entry)
         else:
             hold_amount(request, action.item, organization, held=True)
-        return
-    found = custody_of(request.state, action.item)
-    if found is None or found.status != "active":
-        return
-    manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
-    is_ours = may_hold(request.state, found.outer, organization) or _was_taken(request, found)
-    if is_ours or organization == manufacturer or is_regulator(request):
+    elif taker is not None:
         _hold(request, entry)
-
-
-def _was_taken(request: Request, found: Custody) -> bool:
-    """Returns True if a late event took an item from the reporter, who may still have it."""
-    numbers = latest(request.state, found.item, found.entry.history, LOOK_BACK_MAX)
-    remarks = (REMARK.get(request.state, each, found.item) for each in numbers)
-    return any(it and it.kind == "taken" and it.custodian == request.member for it in remarks)
+    elif found is not None and found.status == "active":
+        manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
+        is_ours = may_hold(request.state, found.outer, organization)
+        if is_ours or organization == manufacturer or is_regulator(request):
+            _hold(request, entry)
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
@@ -85,16 +80,22 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 
 
 def mark_suspect(
-    request: Request, verification: bytes, reporter: str, item: str, reason: SuspectReason
+    request: Request,
+    verification: bytes,
+    reporter: str,
+    item: str,
+    reason: SuspectReason,
+    taker: str | None = None,
 ) -> None:
     """Reports `item` as suspect, and puts it on quality hold if it is a lot or is still in
     circulation. `reporter` is the member that responded negatively to a
     verification request, or the one whose event revealed a counterfeit. The report's id is derived
-    from `verification`, which is the id of that request or a hash that identifies that event."""
+    from `verification`, which is the id of that request or a hash that identifies that event.
+    An item that `taker` took from the reporter is held in any status, because it can come back."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
-    entry = _keep(request, report, reporter, item, reason, None)
+    entry = _keep(request, report, reporter, item, reason, None, taker=taker)
     found = custody_of(request.state, item)
-    if is_class(item) or (found is not None and found.status == "active"):
+    if taker or is_class(item) or (found is not None and found.status == "active"):
         _hold(request, entry)
 
 
@@ -132,9 +133,11 @@ def _keep(
     item: str,
     reason: SuspectReason,
     note: bytes | None,
+    *,
+    taker: str | None,
 ) -> SuspectEntry:
     now_ms = request.block.timestamp_ms
     cleared = suspicions_cleared(request, item)
-    entry = SuspectEntry(organization, item, reason, now_ms, cleared, note)
+    entry = SuspectEntry(organization, item, reason, now_ms, cleared, note, taker)
     SUSPECT.put(request.state, report, entry=entry)
     return entry

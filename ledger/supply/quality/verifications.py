@@ -57,12 +57,13 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
     """Returns the member that must verify `item`, or None. `entry` is None for an unknown item.
-    This is normally the manufacturer. If the manufacturer is not a member and the sender belongs to
-    a regulator, it is that regulator, because nobody else could declare the goods genuine."""
-    product = product_of(request.state, item)
-    if product is not None and product.manufacturer is None and is_regulator(request):
+    This is normally the manufacturer. If known goods have none among the members, or several, a
+    regulator verifies its own request, because nobody else could declare them genuine."""
+    manufacturer = manufacturer_of_item(request.state, item, entry)
+    is_known = entry is not None or product_of(request.state, item) is not None
+    if manufacturer is None and is_known and is_regulator(request):
         return request.member
-    return manufacturer_of_item(request.state, item, entry)
+    return manufacturer
 
 
 def respond(request: Request, action: VerificationRespond) -> None:

@@ -39,7 +39,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
-from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item
+from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, Index, claimed, indexed, searched_lots
@@ -315,7 +315,10 @@ def _excursions(view: View, after: bytes) -> Found:
 def _suspects(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(SUSPECT.prefix, after):
         entry = SUSPECT.decode(raw)
-        ours = entry.organization == view.member or _is_involved(view, entry.item)
+        ours = view.member in {entry.organization, entry.taker} or _is_involved(view, entry.item)
+        if entry.taker and (found := custody_of(decoded(view.state), entry.item)):
+            # The copy may be on its way to the member, or a patient there may have got it.
+            ours = ours or may_hold(decoded(view.state), found.outer, view.member)
         if ours and is_open(view.state, entry):
             report = key[len(SUSPECT.prefix) :].hex()
             details = (entry.item, entry.organization)

@@ -119,7 +119,7 @@ def attempts_of(
 def _was_taken(state: DecodedState, member: str, name: str) -> bool:
     found = custody_of(state, name)
     return any(
-        entry.has_taken
+        entry.taken
         for lot in (classes_in(state, name, found.entry) if found else (name,))
         for _, entry in Overlay(state).scan(CORRECTED.prefix_for(member, lot), CORRECTED)
     )

@@ -23,13 +23,9 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of
 from ledger.supply.events.steps import rule_of
+from ledger.supply.histories import numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.queries.trace import (
-    ActionAt,
-    numbers_before,
-    numbers_between,
-    stays_packed,
-)
+from ledger.supply.queries.trace import ActionAt, numbers_before, stays_packed
 from ledger.supply.timeline import is_effective
 
 

@@ -14,11 +14,11 @@ from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.steps import RETURNED, is_export, rule_of
-from ledger.supply.histories import next_event
+from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.queries.manifests import Manifest
-from ledger.supply.queries.trace import ActionAt, numbers_between
+from ledger.supply.queries.trace import ActionAt
 from ledger.supply.usage import PIECE, by_unit
 
 Kind = Literal[

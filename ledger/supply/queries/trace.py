@@ -33,6 +33,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import rule_of
+from ledger.supply.histories import numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
@@ -312,8 +313,8 @@ class _Tracer:
         """Yields the events from number `first` to `last`, and their neighbors in the history."""
         state = decoded(self.state)
         before = list(islice(numbers_before(state, subject, history, first), LOOK_BACK_MAX))
-        between = numbers_between(state, subject, history, first, last)
-        beyond = numbers_between(state, subject, history, max(first, last + 1), _FOREVER)
+        between = numbers_between(decoded(state), subject, history, first, last)
+        beyond = numbers_between(decoded(state), subject, history, max(first, last + 1), _FOREVER)
         for number in chain(reversed(before), between, islice(beyond, LOOK_BACK_MAX)):
             event = EVENT.get(state, number)
             if event is not None:
@@ -360,32 +361,6 @@ def history_of(state: StateReader, subject: str) -> History | None:
         return item.history
     lot = LOT.get(base, subject)
     return None if lot is None else lot.history
-
-
-def numbers_between(
-    state: StateReader, subject: str, history: History, first: int, last: int
-) -> Iterator[int]:
-    """Yields the event numbers from `first` to `last` in the `history` of the item or lot
-    `subject`."""
-    base = decoded(state)
-
-    def page(index: int) -> tuple[int, ...]:
-        found = HISTORY_PAGE.get(base, subject, index)
-        return () if found is None else found.events
-
-    low, high = 0, history.pages
-    while low < high:
-        middle = (low + high) // 2
-        if (page(middle) or (0,))[-1] < first:
-            low = middle + 1
-        else:
-            high = middle
-    for index in range(low, history.pages + 1):
-        numbers = page(index) if index < history.pages else history.events
-        for number in numbers[bisect_left(numbers, first) :]:
-            if number > last:
-                return
-            yield number
 
 
 def numbers_before(state: StateReader, subject: str, history: History, first: int) -> Iterator[int]:
