@@ -462,6 +462,17 @@ class Span(Record, frozen=True):
     to_ms: Milliseconds
 
 
+RECEIVERS_MAX: Final = 4
+"""For how many members a container remembers the latest receipt of its contents."""
+
+
+class Receipt(Record, frozen=True):
+    """The time at which `member` received an item that the ledger has inside a container."""
+
+    at_ms: Milliseconds
+    member: MemberId
+
+
 class ContainerEntry(Record, frozen=True):
     """The contents of a container and the devices attached to it.
 
@@ -481,7 +492,7 @@ class ContainerEntry(Record, frozen=True):
     - `opened`: the event number of the latest implied unpacking, in which an event used something
       inside without reporting that it was unpacked, or 0 if there was none
     - `scanned_ms`: the latest time at which an item inside was received or observed
-    - `received_by`: the member that received the item then, or None for an observation
+    - `receipts`: each member's latest receipt of an item inside, newest first
     """
 
     generation: Unsigned
@@ -498,7 +509,7 @@ class ContainerEntry(Record, frozen=True):
     blocked: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
     opened: EventNumber = 0
     scanned_ms: Milliseconds = 0
-    received_by: MemberId | None = None
+    receipts: Annotated[tuple[Receipt, ...], Meta(max_length=RECEIVERS_MAX)] = ()
 
     def emptied(self) -> "ContainerEntry":
         """Returns a copy of this entry that has no contents and counts one more emptying."""
@@ -532,6 +543,15 @@ class RemarkEntry(Record, frozen=True):
     kind: Literal["unnamed", "repeated", "passed", "borrowed", "emptied", "taken"]
     custodian: MemberId | None = None
     packed: Packed | None = None
+
+
+class SettledEntry(Record, frozen=True):
+    """Where `item` was before a late event let it move to the end of its history."""
+
+    item: Item
+    custodian: MemberId
+    shipment: EventNumber | None
+    packed: Packed | None
 
 
 class PackedItemsEntry(Record, frozen=True):
@@ -804,6 +824,7 @@ PACKED_ITEMS: Final = Table(
     "packed-items/", PackedItemsEntry, uint64("event"), LARGE_ENTRY_BYTES_MAX
 )
 """The items of each packing event."""
+SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

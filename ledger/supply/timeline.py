@@ -1,7 +1,6 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from collections.abc import Callable
-from itertools import takewhile
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
@@ -18,6 +17,7 @@ LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
 READS_MAX: Final = 32_768
 """How many history entries one event may read, across all of its items."""
+_LIKE_PACKING: Final[dict[Effect, Effect]] = {"attach": "pack", "detach": "unpack"}
 
 
 class Move(NamedTuple):
@@ -34,9 +34,15 @@ class Move(NamedTuple):
     recorded_ms: int
     is_return: bool
     is_guess: bool
-    """True for an implied opening, which is only a guess about where the container was."""
+    """True for an implied opening or arrival, which only guesses where the container was."""
     is_rescan: bool
-    """True for a receipt that moved nothing, and so may have left the item in its container."""
+    """True for a receipt or filling that changed nothing, so the item may have stayed packed."""
+    is_applied: bool
+    """False if the event only joined the item's history, and left the item where it was."""
+
+    @property
+    def is_receipt(self) -> bool:
+        return self.effect in {"receive", "accept"}
 
     @property
     def is_filling(self) -> bool:
@@ -67,8 +73,14 @@ class Timeline:
         self._state = state
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
-        self._openings: dict[str, Move | None] = {}
+        self._guesses: dict[str, list[Move]] = {}
         self._cut: set[str] = set()
+        self._reads = 0
+
+    def refresh(self) -> None:
+        """Forgets what was read, after the current event has been stored."""
+        self._moves.clear()
+        self._emptyings.clear()
         self._reads = 0
 
     def after(self, item: str, at_ms: int) -> list[Move]:
@@ -85,11 +97,33 @@ class Timeline:
             if last is None or last.container is None:
                 return max(moves, default=None), containers
             item = last.container
-            for emptying in self.emptyings(item):
-                if last[:2] < emptying[:2] and emptying.at_ms <= at_ms:
-                    return max(emptying, *moves), containers
+            if emptying := self._emptying_after(last, at_ms):
+                return max(emptying, *moves), containers
             containers.append(item)
         return None, containers
+
+    def follow(self, move: Move, at_ms: int) -> tuple[Move | None, list[str]]:
+        """Returns what `locate` would if `move` were the item's last one."""
+        if move.container is None:
+            return move, []
+        if emptying := self._emptying_after(move, at_ms):
+            return emptying, []
+        last, containers = self.locate(move.container, at_ms)
+        return last, [move.container, *containers]
+
+    def _emptying_after(self, packing: Move, until_ms: int) -> Move | None:
+        emptyings = self.emptyings(packing.container or "")
+        return next((it for it in emptyings if packing[:2] < it[:2] and it.at_ms <= until_ms), None)
+
+    def since_applied(self, item: str) -> tuple[Move | None, list[Move]]:
+        """Returns the move of `item` that the ledger carried out last, and those dated after it,
+        including the implied openings since."""
+        moves = self._moves_of(item)
+        start = max((it for it in moves if it.is_applied), key=lambda it: it.number, default=None)
+        if start is None:
+            return None, []
+        guesses = [it for it in self._guesses[item] if it.number > start.number]
+        return start, sorted(it for it in (*moves, *guesses) if it > start)
 
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
@@ -101,6 +135,7 @@ class Timeline:
         if entry is None or entry.dated_ms <= at_ms:
             return False
         numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX)
+        self._count_reads(len(numbers))
         events = filter(None, (EVENT.get(self._state, each) for each in numbers))
         # A flood of events must not push that event out of sight.
         return len(numbers) == LOOK_BACK_MAX or any(
@@ -141,10 +176,10 @@ class Timeline:
                     periods.append((outer, move.at_ms, next(ends, end_ms)))
         return list(found)
 
-    def opening(self, container: str) -> Move | None:
-        """Returns the earliest implied opening of `container` since an event last moved it."""
+    def openings(self, container: str, at_ms: int) -> list[Move]:
+        """Returns the implied openings of `container` after `at_ms`."""
         self._moves_of(container)
-        return self._openings[container]
+        return [each for each in self._guesses[container] if each.at_ms > at_ms]
 
     def emptyings(self, container: str) -> list[Move]:
         """Returns the moves that took everything out of `container`, oldest first."""
@@ -155,10 +190,13 @@ class Timeline:
                 generations = generations[: len(moves)]
             found = [EMPTIED.get(self._state, container, each) for each in generations]
             numbers = [each.event for each in found if each is not None]
-            remarks = ((it.number, REMARK.get(self._state, it.number, container)) for it in moves)
-            numbers += [number for number, it in remarks if it and it.kind == "emptied"]
+            numbers += [it.number for it in moves if self._is_late_emptying(it.number, container)]
             self._emptyings[container] = [each for each in moves if each.number in numbers]
         return self._emptyings[container]
+
+    def _is_late_emptying(self, number: int, container: str) -> bool:
+        remark = REMARK.get(self._state, number, container)
+        return remark is not None and remark.kind == "emptied"
 
     def _count_reads(self, count: int) -> None:
         self._reads += count
@@ -173,45 +211,42 @@ class Timeline:
             self._count_reads(len(numbers))
             if len(numbers) == LOOK_BACK_MAX:
                 self._cut.add(item)
-            moves: list[Move] = []
-            for number in sorted(numbers):
-                if move := self._move(item, number, moves):
-                    moves.append(move)
-            moves.sort()
+            moves = sorted(filter(None, (self._move(item, each) for each in numbers)))
             self._moves[item] = [each for each in moves if not each.is_guess]
-            self._openings[item] = min(takewhile(lambda it: it.is_guess, moves[::-1]), default=None)
+            self._guesses[item] = [each for each in moves if each.is_guess]
         return self._moves[item]
 
-    def _move(self, item: str, number: int, before: list[Move]) -> Move | None:
+    def _move(self, item: str, number: int) -> Move | None:
         event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
         # The event that is being executed is not stored yet.
         if event is None or not is_effective(event):
             return None
         rule, is_child = rule_of(event), event.parent not in (None, item)
-        if rule.effect in ("observe", "attach", "detach"):
+        kind, effect = remark and remark.kind, rule.effect
+        is_guess = kind == "unnamed"
+        if is_child:
+            effect = _LIKE_PACKING.get(effect, effect)
+        if effect in ("observe", "attach", "detach"):
             return None
-        is_unnamed = remark is not None and remark.kind == "unnamed"
-        if is_child and rule.effect not in ("pack", "unpack") and not is_unnamed:
+        if is_child and effect not in ("pack", "unpack") and not is_guess:
             return None
-        at_ms, is_guess = time_of(event), is_unnamed
-        if is_unnamed and rule.effect == "receive" and not is_child:
-            inside = CONTAINER.get(self._state, item)
-            is_guess = inside is not None and inside.children > 0
-            # A container that arrives with its last pack cannot do so before it was shipped.
-            shipped = [it.at_ms for it in before if it.effect == "ship"]
-            at_ms = max([at_ms, *shipped[-1:]])
+        if is_child and kind == "taken" and self._is_late_emptying(number, event.parent or ""):
+            return None  # An emptying does not say which items were inside.
+        if is_guess:
+            effect = "unpack"
+        is_intake = event.vouched and effect in ("pack", "ship")
+        is_scan = effect in ("receive", "accept") or (effect == "pack" and not is_child)
         return Move(
-            at_ms,
+            time_of(event),
             number,
-            rule.effect,
+            effect,
             event.organization,
-            (event.receiver if rule.effect == "ship" else None) or event.organization,
-            "exported" if is_export(event) else rule.status,
-            event.parent if is_child and rule.effect == "pack" else None,
+            (event.receiver if effect == "ship" else None) or event.organization,
+            "active" if is_guess else "exported" if is_export(event) else rule.status,
+            event.parent if is_child and effect == "pack" else None,
             event.recorded_ms,
-            rule.effect == "receive" and event.disposition == RETURNED,
-            is_guess,
-            remark is not None
-            and remark.kind == "repeated"
-            and rule.effect in ("receive", "accept"),
+            is_return=is_intake or (effect == "receive" and event.disposition == RETURNED),
+            is_guess=is_guess,
+            is_rescan=is_scan and kind == "repeated",
+            is_applied=kind in (None, "unnamed", "taken"),
         )

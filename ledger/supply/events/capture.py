@@ -34,6 +34,7 @@ from ledger.supply.events import (
     observing,
     packing,
     receiving,
+    settling,
     shipping,
     transforming,
     undoing,
@@ -108,8 +109,9 @@ def _capture(request: Request, action: SupplyCapture) -> None:
         raise Rejected("supply.not_held", "despite_hold")
     if action.disputes:
         observing.dispute(context)
-    note_corrections(context)
     _record(context, reversed_event)
+    settling.settle(context)
+    note_corrections(context)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
@@ -193,7 +195,6 @@ def apply_event(context: EventContext) -> int | None:
         context.settle()
         implied.cover_overdrafts(context)
         hold_lots(context, leaving)
-        late.catch_up()
         if effect in _ADDING:
             measure(context)
         if effect not in _REMOVING:

@@ -18,11 +18,13 @@ from ledger.schema.goods import (
     ITEM,
     LOT,
     PACKED_AMOUNT,
+    RECEIVERS_MAX,
     REMARK,
     ContainerEntry,
     History,
     ItemEntry,
     NumberEntry,
+    Receipt,
     RemarkEntry,
     SupplyCapture,
 )
@@ -105,6 +107,7 @@ class EventContext:
         "state",
         "timeline",
         "unmatched",
+        "unsettled",
         "verdict",
     )
 
@@ -130,6 +133,8 @@ class EventContext:
         """What each member gains or loses because the event is late."""
         self.passed: list[str] = []
         """The items that a late event does not move, because they have later events."""
+        # The items to move to the ends of their histories (`ledger.supply.events.settling`).
+        self.unsettled: dict[str, None] = {}
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
         self.moves = Moves()
         self.excursion = False
@@ -303,7 +308,9 @@ class EventContext:
             REMARK.put(self.state, self.number, item, entry=RemarkEntry("unnamed"))
         elif entry.packed is not None and self.rule.effect in {"receive", "accept", "observe"}:
             at_ms = self._scan_time(entry.packed.container)
-            self._note_scan(entry.packed.container, at_ms)
+            is_receipt = self.rule.effect != "observe" and at_ms == self.at_ms
+            receipts = (Receipt(at_ms, self.organization),) if is_receipt else ()
+            self.note_inside(entry.packed.container, at_ms, receipts)
         dated_ms = max(entry.dated_ms, at_ms)
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
 
@@ -321,18 +328,21 @@ class EventContext:
             self._scan_times[container] = at_ms
         return self._scan_times[container]
 
-    def _note_scan(self, container: str, at_ms: int) -> None:
-        """Notes in a container, and in those around it, that something inside was seen."""
+    def note_inside(self, container: str, seen_ms: int, receipts: tuple[Receipt, ...]) -> None:
+        """Notes in a container, and in those around it, when its contents were seen or received."""
         around = self.container(container)
-        if around.scanned_ms < at_ms:
-            is_receipt = self.rule.effect != "observe" and at_ms == self.at_ms
-            member = self.organization if is_receipt else None
-            scanned = replace(around, scanned_ms=at_ms, received_by=member)
-            CONTAINER.put(self.state, container, entry=scanned)
+        by_time = sorted((*around.receipts, *receipts), key=lambda it: it.at_ms, reverse=True)
+        newest: dict[str, Receipt] = {}
+        for each in by_time:
+            newest.setdefault(each.member, each)
+        receipts = tuple(newest.values())[:RECEIVERS_MAX]
+        if around.scanned_ms < seen_ms or around.receipts != receipts:
+            noted = replace(around, scanned_ms=max(around.scanned_ms, seen_ms), receipts=receipts)
+            CONTAINER.put(self.state, container, entry=noted)
             if packed := self.known(container).packed:
                 assert self.state.meter is not None, "only events scan goods"
                 self.state.meter.spend(_SCAN_COST)
-                self._note_scan(packed.container, at_ms)
+                self.note_inside(packed.container, seen_ms, receipts)
 
     def container(self, item: str) -> ContainerEntry:
         return CONTAINER.get(self.state, item) or EMPTY

@@ -238,7 +238,7 @@ class _Steps:
     def _note_refill(self, parent: str) -> None:
         """Adds a repeated packing to the container's history, in case an emptying is late."""
         context, found = self._context, custody_of(self._context.state, parent)
-        if found is not None and parent != context.borrowed and _is_at_hand(context, found):
+        if found is not None and parent != context.borrowed:
             self._note(found, is_inside=False)
             PACKED_ITEMS.put(
                 context.state,

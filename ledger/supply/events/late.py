@@ -12,16 +12,22 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import ITEM, REMARK, ItemEntry, RemarkEntry
+from ledger.schema.goods import ITEM, REMARK, RemarkEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
-from ledger.supply.custody import item_of
-from ledger.supply.dispensings import add_late_contents
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched, pick
-from ledger.supply.events.relocating import Place, overtaken, relocate
-from ledger.supply.events.shipping import read_shipment, write_shipment
+from ledger.supply.events.relocating import (
+    Place,
+    holder_of,
+    overtaken,
+    place_in,
+    place_of,
+    relocate,
+)
+from ledger.supply.events.settling import course_of
 from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import names_in
+from ledger.supply.products import check_prefix
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.timeline import LATE_MS, Move
 
@@ -39,7 +45,6 @@ class Late:
         self._context = context
         self._timeline = context.timeline
         self._taken: dict[str, RemarkEntry] = {}
-        self._behind: list[str] = []
         self._effect = context.rule.effect
         self._member = context.organization
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
@@ -54,14 +59,13 @@ class Late:
             return  # An outsider's file never corrects another member's goods.
         is_whole = action.parent is not None and self._parent is None
         items = dict.fromkeys([action.parent or ""] if is_whole else names_in(action.items))
-        if not action.vouched:
-            self._fetch_owed()
+        for item in self._context.named():
+            if self._is_late(item) or self._has_later_receipts(item):
+                self._touch(item)
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
             later = self._later(item)
-            if self._is_behind(item):
-                self._behind.append(item)
             if item == self._parent or not self._had(item) or not self._leads_to(item, later):
                 self._check_order(item)
             elif later:
@@ -69,38 +73,18 @@ class Late:
             elif self._has_left(item, items):
                 self._take_back(item)
 
-    def catch_up(self) -> None:
-        """Moves on the items for which the event was the missing link to a later receipt."""
-        context = self._context
-        for item in self._behind:
-            later, found = self._timeline.after(item, context.at_ms), custody(context, item)
-            if not later or later[-1].effect not in _RECEIPTS or found.status != "active":
-                continue
-            is_link = self._effect in _RECEIPTS and later[0].member == self._member
-            if is_link or item in context.passed:
-                self._deliver(item, later[-1].member)
-        receiver = context.action.receiver
-        if self._effect == "ship" and receiver is not None and receiver != self._member:
-            self._deliver_scanned(receiver)
+    def _touch(self, item: str) -> None:
+        """Has an item settled after the event, like the containers that it was in at the time."""
+        _, containers = self._timeline.locate(item, self._context.at_ms)
+        self._context.unsettled.update(dict.fromkeys((*reversed(containers), item)))
 
-    def _deliver_scanned(self, receiver: str) -> None:
-        """Delivers the shipped containers whose contents `receiver` has already received."""
-        context = self._context
-        for item in context.named():
-            entry = context.known(item)
-            if entry.contains and entry.shipment == context.number:
-                inside = context.container(item)
-                is_received = inside.received_by == receiver and inside.scanned_ms > context.at_ms
-                if is_received and not self._timeline.after(item, context.at_ms):
-                    self._deliver(item, receiver)
-
-    def _deliver(self, item: str, member: str) -> None:
-        """Gives `member` an item. Any shipment that the item is in still lists it as shipped."""
-        state, number = self._context.state, custody(self._context, item).shipment
-        shipped = () if number is None else read_shipment(state, number).shipped
-        self._take_out(item, member)
-        if number is not None:
-            write_shipment(state, number, replace(read_shipment(state, number), shipped=shipped))
+    def _has_later_receipts(self, item: str) -> bool:
+        """Returns True if the event moves a container whose contents were received after it."""
+        context, entry = self._context, self._context.state.read(ITEM.key(item), ITEM)
+        is_moved = self._effect in {"ship", "pack"} and item != self._parent
+        if entry is None or entry.status != "active" or not (entry.contains and is_moved):
+            return False
+        return any(each.at_ms > context.at_ms for each in context.container(item).receipts)
 
     def load(self, number: int) -> None:
         """Prepares the reversal of the late event `number`."""
@@ -134,7 +118,7 @@ class Late:
                     is_untouched(context, number, it) for it in (around.item, *around.containers)
                 ):
                     raise Rejected("supply.not_undoable", "event")
-                there = self._place_of(around.item)._replace(packed=remark.packed)
+                there = place_in(context, remark.packed)
             relocate(context, item, Place(self._member), there)
 
     @contextmanager
@@ -144,21 +128,14 @@ class Late:
         if parent is None:
             yield
             return
-        there, here = self._place_of(parent), Place(self._member)
+        there, here = place_of(context, parent), Place(self._member)
         before = context.container(parent)
         relocate(context, parent, there, here)
         yield
         after = context.container(parent)
         if there.packed and after.worst_ms > max(before.worst_ms, 0):
             raise overtaken()  # The bounds that the outer containers keep would no longer hold.
-        emptyings = [it for it in self._timeline.emptyings(parent) if it.at_ms > context.at_ms]
-        if emptyings and self._effect == "pack" and not context.action.declares_error:
-            for item in names_in(context.action.items):
-                if item not in context.skipped:
-                    self._take_out(item, emptyings[0].member)
         relocate(context, parent, here, there)
-        if self._effect == "pack" and not context.action.declares_error:
-            add_late_contents(context, parent)
 
     def _arrange_parent(self, parent: str) -> None:
         if not self._had(parent):
@@ -184,8 +161,8 @@ class Late:
                     raise overtaken()  # New amounts cannot be told from the old ones.
             context.borrowed = parent
             self._remark(parent, RemarkEntry("borrowed"))
-        if not all(each.is_filling for each in later):
-            self._leave_old_container(parent)
+            if self._effect == "pack" and self._timeline.emptyings(parent):
+                context.unsettled.update(dict.fromkeys(names_in(context.action.items)))
 
     def _empty(self, parent: str) -> None:
         """Takes the old contents out of a container that has been used again, one by one."""
@@ -196,9 +173,8 @@ class Late:
         assert context.state.meter is not None, "only events empty containers"
         context.state.meter.spend(_ITEM_COST * len(items))
         for item in items:
-            if self._later(item):
-                self._pass_over(item)
-            else:
+            self._touch(item)
+            if not self._later(item):
                 self._take_back(item)
         context.skipped[parent] = None
         context.write(parent, context.known(parent))
@@ -211,15 +187,17 @@ class Late:
             return False
         # Scanning the contents on arrival, or listing them again, opens nothing.
         is_repeat = self._effect == "pack" and containers[:1] == [self._parent]
-        return not is_repeat and self._effect not in _RECEIPTS
+        if self._effect in _RECEIPTS:
+            return not containers and not self._has(item)
+        return not is_repeat
 
     def _later(self, item: str) -> list[Move]:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
-        if later and self._is_behind(item):
-            is_received = later[0].effect in _RECEIPTS and later[-1].effect in _RECEIPTS
-            return later if is_received and later[0].member == self._context.action.receiver else []
+        course = course_of(self._context, item) if later and self._has(item) else None
+        if course is not None and course.until_ms <= at_ms:
+            return []  # The item has yet to catch up with these moves.
         # A delivery is often booked, or announced again, after the goods were put to use.
         is_paperwork = all(
             it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
@@ -237,51 +215,9 @@ class Late:
                 return []
         return later
 
-    def _is_behind(self, item: str) -> bool:
-        """Returns True if the member has an item whose history ends with another member. Events
-        of two trips were then mistaken for one, and the item has yet to catch up."""
-        last, containers = self._timeline.locate(item, self._context.now_ms)
-        is_elsewhere = last is not None and last.holder != self._member and not containers
-        return is_elsewhere and self._has(item)
-
     def _has(self, item: str) -> bool:
         """Returns True if the ledger now has the item with the member, or on its way there."""
-        found = custody(self._context, item)
-        if found.shipment is None:
-            return found.custodian == self._member
-        return read_shipment(self._context.state, found.shipment).receiver == self._member
-
-    def _fetch_owed(self) -> None:
-        """Hands the member the items that the ledger left with a member who had shipped them."""
-        context, outer = self._context, dict[str, None]()
-        for item in context.named():
-            entry = item_of(context.state, item)
-            if entry is not None and entry.packed is not None:
-                outer[entry.packed.container] = None
-            elif entry is not None and entry.shipment is None and entry.custodian != self._member:
-                outer[item] = None
-        for item in outer:
-            found = custody(context, item)
-            if self._is_owed(found.outermost, found.outer):
-                self._take_out(found.outermost, self._member)
-
-    def _is_owed(self, item: str, entry: ItemEntry) -> bool:
-        """Returns True if the custodian's own events say that an unpacked item has left it, and
-        the item's history ends with the member."""
-        context, timeline = self._context, self._timeline
-        if entry.custodian == self._member or entry.shipment or entry.status != "active":
-            return False
-        last, _ = timeline.locate(item, context.at_ms)
-        if last is None or last.holder != self._member or timeline.after(item, context.at_ms):
-            return False
-        if opening := timeline.opening(item):
-            # The ledger guessed that a pack came out of this case, but it had come back alone.
-            then, _ = timeline.locate(item, opening.at_ms)
-            has_left, last = then is not None and then.holder != entry.custodian, opening
-        else:
-            has_left = entry.dated_ms <= last.at_ms
-        is_recent = context.now_ms <= last.recorded_ms + LATE_MS
-        return has_left and is_recent and last.member == entry.custodian
+        return holder_of(self._context, custody(self._context, item)) == self._member
 
     def _is_late(self, item: str) -> bool:
         """Returns True if the item or a container around it has an event with a later time."""
@@ -301,11 +237,9 @@ class Late:
         context = self._context
         move, containers = self._timeline.locate(item, context.at_ms)
         later = [it for each in (item, *containers) for it in self._later(each)]
-        is_container = item == self._parent or any(it.is_filling for it in self._later(item))
-        if move is None and is_container and later and self._effect == "pack":
-            # A later packing arrived first, and created the container.
-            first = min(later, key=lambda it: it.number)
-            move = first._replace(holder=first.member, status="active")
+        for each in (item, *containers):
+            later += self._timeline.openings(each, context.at_ms)
+        move = move or self._origin((item, *containers)[-1])
         if move is None or move.holder != self._member or not later:
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
@@ -314,6 +248,24 @@ class Late:
         if is_return:  # Goods cannot come back twice at the same moment.
             return not (move.is_return and move.at_ms == context.at_ms)
         return move.status in context.rule.before
+
+    def _origin(self, item: str) -> Move | None:
+        """Returns a stand-in for the missing first move of a container that a later packing has
+        created. Another member can have had it first only if its history begins with an arrival."""
+        context, moves = self._context, self._timeline.after(item, self._context.at_ms)
+        entry = context.known(item)
+        if not any(each.is_filling for each in moves):
+            return None
+        holder = moves[0].member
+        is_shared = not (entry.lot or entry.vouch or any(it.effect == "commission" for it in moves))
+        if not is_shared and self._effect != "pack":
+            return None
+        has_arrived = moves[0].is_receipt or moves[0].effect == "unpack"
+        if is_shared and has_arrived and self._effect == "pack" and item == self._parent:
+            if holder != self._member:
+                check_prefix(context.state, self._member, item)
+            holder = self._member
+        return moves[0]._replace(holder=holder, status="active")
 
     def _leads_to(self, item: str, later: list[Move]) -> bool:
         """Returns True if an item's `later` moves can follow the event. If they cannot, an event in
@@ -347,7 +299,7 @@ class Late:
         if (
             self._effect not in {"ship", "pack"}
             or is_export(context.action)
-            or self._is_behind(item)
+            or not self._later(item)
         ):
             return
         if not may_hold(context.state, custody(context, item).outer, self._member):
@@ -372,8 +324,6 @@ class Late:
         context = self._context
         context.skipped[item] = None
         self._add_to_history(item, 1)
-        if self._effect not in _RECEIPTS:
-            self._leave_old_container(item)
         self._remark(item, RemarkEntry("passed"))
 
     def _add_to_history(self, item: str, sign: int) -> None:
@@ -384,19 +334,15 @@ class Late:
             entry = replace(entry, uses=max(entry.uses + sign, 0))
         context.write(item, entry)
 
-    def _leave_old_container(self, item: str) -> None:
-        """Unpacks an item that was loose at the event's time and has not been packed since."""
-        later = self._later(item)
-        is_loose = all(each.is_filling or each.effect in {*_RECEIPTS, "unpack"} for each in later)
-        if is_loose and self._context.known(item).packed:
-            self._take_out(item, later[-1].holder)
-
     def _take_back(self, item: str) -> None:
         context, found = self._context, custody(self._context, item)
         self._check_unseen(item)
         if found.custodian != self._member and self._timeline.is_observed(item, context.at_ms):
             raise overtaken()
-        self._take_out(item, self._member)
+        source = place_of(context, item)
+        if source.packed is not None:
+            pick(context, source.packed.container, [item])
+        relocate(context, item, source._replace(packed=None), Place(self._member))
         context.write(item, context.known(item))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
 
@@ -405,26 +351,12 @@ class Late:
         context, found = self._context, custody(self._context, item)
         entry = found.entry
         seen_ms = context.container(item).scanned_ms if entry.contains else entry.dated_ms
+        if not (entry.contains or entry.packed):
+            # An emptying also dates a pack, but only a scan dates its container too.
+            _, containers = self._timeline.locate(item, context.at_ms)
+            seen_ms = min([seen_ms, *(context.container(it).scanned_ms for it in containers[:1])])
         if seen_ms > context.at_ms and found.custodian != self._member:
             raise overtaken()
-
-    def _take_out(self, item: str, member: str) -> None:
-        context, source = self._context, self._place_of(item)
-        if source.packed is not None:
-            pick(context, source.packed.container, [item])
-        relocate(context, item, source._replace(packed=None), Place(member))
-
-    def _place_of(self, item: str) -> Place:
-        context, found = self._context, custody(self._context, item)
-        context.touch_containers(found.containers)
-        export = None
-        if found.status not in {"active", "destroyed"}:
-            # Changing what went into a patient or a product could hide them from a recall.
-            last, _ = self._timeline.locate(found.outermost, context.now_ms)
-            if last is None or not last.status == found.status == "exported":
-                raise overtaken()
-            export = last.number
-        return Place(found.custodian, found.shipment, found.status, found.entry.packed, export)
 
     def _remark(self, item: str, entry: RemarkEntry) -> None:
         self._context.is_late = True

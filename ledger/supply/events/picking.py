@@ -29,9 +29,12 @@ from ledger.supply.quality.holds import lift_hold
 from ledger.supply.tallies import Tally
 
 
-def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
+def pick(
+    context: EventContext, container: str, items: Sequence[str], *, is_implied: bool = True
+) -> None:
     """Unpacks `items`, which are directly in `container`. They inherit the quality holds and the
-    time out of range of every container around them."""
+    time out of range of every container around them. Unless the current event `is_implied` to have
+    done this, it does not join their histories."""
     state, around = context.state, custody(context, container)
     chain = (container, *around.containers)
     for name in chain:
@@ -41,10 +44,6 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
     found = [custody(context, item) for item in items]
     count_inside(context, around, [(each.item, each.entry) for each in found], -1)
     for each in found:
-        inherited_ms = each.exposure_ms - each.entry.exposure_ms
-        IMPLIED.put(
-            state, context.number, each.item, entry=ImpliedEntry(each.entry.packed, inherited_ms)
-        )
         freed = replace(
             each.entry,
             custodian=each.custodian,
@@ -55,7 +54,12 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
             exposure_ms=each.exposure_ms,
             uses=each.outer.uses,
         )
-        context.write(each.item, freed)
+        if is_implied:
+            was = ImpliedEntry(each.entry.packed, each.exposure_ms - each.entry.exposure_ms)
+            IMPLIED.put(state, context.number, each.item, entry=was)
+            context.write(each.item, freed)
+        else:
+            ITEM.put(state, each.item, entry=freed)
         if excursion is not None:
             place_excursion(context, each.item, excursion)
     if container in held and not around.entry.lot and is_empty(context.container(container)):

@@ -1,6 +1,6 @@
 """Moves an item straight to another place, to correct the state for a late event.
 
-Nothing here checks who may do that. `ledger.supply.events.late` decides.
+Nothing here checks who may do that. `ledger.supply.events.late` and `.settling` decide.
 """
 
 from typing import Final, NamedTuple
@@ -13,9 +13,9 @@ from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import class_holds
+from ledger.supply.custody import Custody, class_holds
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.picking import count_inside, custody
+from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
 from ledger.supply.tallies import Tally
@@ -37,6 +37,45 @@ class Place(NamedTuple):
 def overtaken() -> Rejected:
     """Returns the rejection of a late event for which the state cannot be corrected."""
     return Rejected("supply.overtaken", "event_time_ms")
+
+
+def holder_of(context: EventContext, found: Custody) -> str:
+    """Returns the member that has an item, or to which it is on its way."""
+    if found.shipment is None:
+        return found.custodian
+    return read_shipment(context.state, found.shipment).receiver
+
+
+def place_of(context: EventContext, item: str) -> Place:
+    """Returns where an item is. Rejects the event if goods cannot be moved to or from there."""
+    found, export = custody(context, item), None
+    context.touch_containers(found.containers)
+    if found.status not in {"active", "destroyed"}:
+        # Changing what went into a patient or a product could hide them from a recall.
+        last, _ = context.timeline.locate(found.outermost, context.now_ms)
+        if last is None or not last.status == found.status == "exported":
+            raise overtaken()
+        export = last.number
+    return Place(found.custodian, found.shipment, found.status, found.entry.packed, export)
+
+
+def place_in(context: EventContext, packed: Packed) -> Place:
+    """Returns the place of an item that is `packed` in a container."""
+    context.touch_containers([packed.container])
+    return place_of(context, packed.container)._replace(packed=packed)
+
+
+def move_to(context: EventContext, item: str, target: Place, *, is_delivery: bool) -> None:
+    """Moves an item to `target`, with the holds of the containers that it leaves. A delivery, or
+    its reversal, does not change what a shipment lists as shipped."""
+    state, source = context.state, place_of(context, item)
+    if source.packed is not None:
+        pick(context, source.packed.container, [item], is_implied=False)
+    number = (source.shipment or target.shipment) if is_delivery else None
+    shipped = () if number is None else read_shipment(state, number).shipped
+    relocate(context, item, source._replace(packed=None), target)
+    if number is not None and not (source.packed or target.packed):
+        write_shipment(state, number, replace(read_shipment(state, number), shipped=shipped))
 
 
 def relocate(context: EventContext, item: str, source: Place, target: Place) -> None:

@@ -75,21 +75,18 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
         due_ms = context.now_ms + TRANSIT_MS
     elif due_ms > context.now_ms + DUE_MS_MAX:
         raise Rejected("supply.due_too_late", "due_ms")
-    shipment = ShipmentEntry(
-        sender=context.organization,
-        receiver=receiver,
-        shipped_ms=context.now_ms,
-        due_ms=due_ms,
-        shipped=contents,
-        open=contents,
-        items=count,
-        received=(),
-        void=False,
-    )
-    write_shipment(state, number, shipment)
+    shipment = new_shipment(context.organization, receiver, context.now_ms, due_ms)
+    write_shipment(state, number, replace(shipment, shipped=contents, open=contents, items=count))
     for quantity in loose.contents():
         write_loose(state, number, quantity.item_class, quantity.amount)
     context.shipment = number
+
+
+def new_shipment(sender: str, receiver: str, shipped_ms: int, due_ms: int) -> ShipmentEntry:
+    """Returns a shipment that has no goods yet."""
+    return ShipmentEntry(
+        sender, receiver, shipped_ms, due_ms, shipped=(), open=(), items=0, received=(), void=False
+    )
 
 
 def read_shipment(state: Overlay, number: int) -> ShipmentEntry:

@@ -31,6 +31,7 @@ from ledger.supply.events.packing import link_packaging, pack, parent_of, take_o
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
+from ledger.supply.events.settling import unsettle
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import is_count
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
@@ -74,6 +75,7 @@ def undo(context: EventContext) -> int | None:
 
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
+    unsettle(context, number)
     context.guard = guard = _Guard(context, number).check
     picked = load_steps(context, number)
     return_by_lot(context)

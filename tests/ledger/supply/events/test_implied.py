@@ -82,7 +82,7 @@ def goods(chain: SupplyHarness) -> list[Any]:
 def entries(chain: SupplyHarness) -> list[Any]:
     """Returns the state of all goods, without their histories."""
     items = [replace(it, history=NO_HISTORY, dated_ms=0) for _, it in ITEM.scan(chain.state)]
-    boxes = [replace(it, scanned_ms=0, received_by=None) for _, it in CONTAINER.scan(chain.state)]
+    boxes = [replace(it, scanned_ms=0, receipts=()) for _, it in CONTAINER.scan(chain.state)]
     return [items, boxes, *(list(chain.state.scan(it.prefix)) for it in (HOLDING, SHIPMENT))]
 
 

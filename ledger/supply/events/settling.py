@@ -1,0 +1,130 @@
+"""Moves the items that a late event has touched to where their histories end (ADR 0076).
+
+This runs after the event is stored, so it treats the event like any other in the history. It reads
+the moves in the order of their times, which makes the result independent of their arrival.
+"""
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import ITEM, SETTLED, SHIPMENT, Packed, Receipt, SettledEntry
+from ledger.schema.identity import ORGANIZATION
+from ledger.supply.dispensings import add_late_contents
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.picking import custody, is_untouched
+from ledger.supply.events.relocating import Place, holder_of, move_to, place_in
+from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
+from ledger.supply.timeline import LATE_MS, Move
+
+
+class Course(NamedTuple):
+    """How far an item's history leads. `start` is the last move that the ledger carried out, `end`
+    is the one that decides the item's place, and no move after `until_ms` can be followed yet."""
+
+    start: Move
+    end: Move
+    until_ms: int
+
+
+def course_of(context: EventContext, item: str) -> Course | None:
+    """Follows an item's moves, and skips those of members that did not have it at the time. Such a
+    move was booked late, or follows a missing event. Returns None if the start is out of sight."""
+    start, moves = context.timeline.since_applied(item)
+    if start is None:
+        return None
+    end, until_ms = start, start.at_ms
+    for move in moves:
+        before, containers = context.timeline.follow(end, move.at_ms)
+        had = before is not None and before.holder == move.member
+        is_possible = before is not None and (before.status == "active" or move.is_return)
+        if not (had and is_possible) and not _is_reflected(context, item, move):
+            continue
+        until_ms = move.at_ms
+        is_at_hand = had and before is not None and before.effect != "ship"
+        if not (containers and is_at_hand and (move.is_receipt or move.is_filling)):
+            end = move
+    return Course(start, end, until_ms)
+
+
+def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
+    """Returns True if the item's present place agrees with `move`. Such a move stands even after a
+    gap, so that no one can take goods from a member by backdating an event."""
+    found = custody(context, item)
+    if move.is_guess:
+        return False
+    if found.containers and move.effect != "ship":
+        around, _ = context.timeline.locate(found.containers[0], move.at_ms)
+        if around is not None and around.holder == move.member:
+            return True
+    return (found.custodian, holder_of(context, found)) == (move.member, move.holder)
+
+
+def settle(context: EventContext) -> None:
+    """Moves each item in `EventContext.unsettled` to the end of its course."""
+    context.timeline.refresh()
+    for item in context.unsettled:
+        found, later = custody(context, item), context.timeline.after(item, context.at_ms)
+        is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
+        if is_closed or found.entry.status != "active":
+            continue
+        target = _destination(context, item)
+        if target is not None:
+            was = SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
+            SETTLED.put(context.state, context.number, item, entry=was)
+            move_to(context, item, target, is_delivery=not (target.packed or target.shipment))
+        if packed := context.known(item).packed:
+            own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
+            context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
+    if context.borrowed and context.rule.effect == "pack" and not context.action.declares_error:
+        add_late_contents(context, context.borrowed)
+
+
+def _destination(context: EventContext, item: str) -> Place | None:
+    """Returns where an item belongs, or None if it can stay where it is."""
+    course, found = course_of(context, item), custody(context, item)
+    if course is None:
+        return None
+    last, containers = context.timeline.follow(course.end, context.now_ms)
+    if containers:
+        name = containers[0]
+        packed = Packed(name, context.container(name).generation, context.known(name).exposure_ms)
+        return None if found.containers[:1] == (name,) else place_in(context, packed)
+    if last is None or last.status != "active":
+        return None
+    if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
+        ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
+    receipts = context.container(item).receipts if last.effect == "ship" else ()
+    has_arrived = any(it.member == last.holder and it.at_ms > last.at_ms for it in receipts)
+    if last == course.start and not has_arrived:
+        return None
+    if last.effect == "ship" and not has_arrived:
+        is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
+        return None if is_there else _in_transit(context, last)
+    is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
+    return None if is_there else Place(last.holder)
+
+
+def _in_transit(context: EventContext, shipping: Move) -> Place | None:
+    """Returns the shipment of a shipping event. Opens it if the event moved nothing at first."""
+    if ORGANIZATION.get(context.state, shipping.holder) is None:
+        return None
+    if SHIPMENT.get(context.state, shipping.number) is None:
+        at_ms = shipping.recorded_ms
+        shipment = new_shipment(shipping.member, shipping.holder, at_ms, at_ms + TRANSIT_MS)
+        write_shipment(context.state, shipping.number, shipment)
+    return Place(shipping.member, shipping.number)
+
+
+def unsettle(context: EventContext, number: int) -> None:
+    """Moves back what `settle` moved after event `number`, which is about to be reversed. An item
+    stays if it, or a container that it is or was in, has had another event since."""
+    for _, was in list(context.state.scan(SETTLED.prefix_for(number), SETTLED)):
+        involved = [was.item, *custody(context, was.item).containers]
+        if was.packed is not None:
+            involved += (was.packed.container, *custody(context, was.packed.container).containers)
+        if all(is_untouched(context, number, each) for each in involved):
+            target = Place(was.custodian, was.shipment)
+            target = place_in(context, was.packed) if was.packed else target
+            entry = context.known(was.item)
+            move_to(context, was.item, target, is_delivery=not (entry.packed or entry.shipment))
