@@ -339,10 +339,10 @@ class _Steps:
         return repeats
 
     def _came_back(self, found: Custody) -> bool:
-        """Returns True if the receipt of a packed item that the member has cannot be a second scan
-        of a delivery. The events in which the item left and came back are then still missing."""
+        """Returns True if the receipt of a packed item that the member has should wait for events
+        in which the item left and came back. If none arrive, it was only a second scan."""
         context = self._context
-        if not found.containers or found.entry.vouch is not None:
+        if not context.action.may_wait or not found.containers or found.entry.vouch is not None:
             return False
         last, _ = context.timeline.locate(found.item, context.at_ms)
         if last is None or last.effect == "ship":

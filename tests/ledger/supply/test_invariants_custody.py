@@ -46,6 +46,8 @@ class Implied:
     opened: set[str] = field(default_factory=set)
     arrived: dict[str, int | None] = field(default_factory=dict)
     """The shipment of each item whose arrival was implied."""
+    repeated: list[str] = field(default_factory=list)
+    """The items whose histories the event joins without changing them."""
 
 
 @dataclass
@@ -140,7 +142,7 @@ class Custody(RuleBasedStateMachine):
         known = {
             "commission": active and (name in BOXES or model.lot == said),
             "pack": active and model.parent == said,
-            "unpack": model.parent is None and name != said,
+            "unpack": model.parent is None,
             "ship": outer.receiver == said,
             "receiving": active and outer.receiver is None,
             "void_shipping": active and outer.receiver is None,
@@ -152,15 +154,12 @@ class Custody(RuleBasedStateMachine):
         """Takes the steps that an event implies, and returns the items that it still acts on."""
         self.implied = Implied(dict(self.items), set(self.held))
         stays_inside = effect not in {"commission", "unpack"} and said != "decommissioned"
-        left = [
-            name
-            for name in names
-            if name not in self.items
-            or not (
-                self.repeats(who, name, effect, said)
-                or (stays_inside and set(self.around(name)) & set(names))
-            )
-        ]
+        known = [name for name in names if name in self.items and name != said]
+        carried = [name for name in known if stays_inside and set(self.around(name)) & set(names)]
+        repeated = [it for it in known if it not in carried and self.repeats(who, it, effect, said)]
+        left = [name for name in names if name not in carried + repeated]
+        if effect != "commission":
+            self.implied.repeated = repeated + carried if effect == "receiving" else repeated
         moved = [] if effect in {"commission", "unpack"} else list(left)
         if effect in {"pack", "unpack"} and said is not None and (left or not names):
             moved.append(said)
@@ -219,6 +218,7 @@ class Custody(RuleBasedStateMachine):
             )
             self.items.update(changes)
             self.opened.update(dict.fromkeys(implied.opened, self.number))
+            self.written.update(dict.fromkeys(implied.repeated, self.number))
             self.drawn_from.update(implied.arrived.values())
             for name in {*touched, *implied.arrived}:
                 self.touches[name].append(self.number)
@@ -260,6 +260,7 @@ class Custody(RuleBasedStateMachine):
         event = self.chain.event("aggregation", "ADD", "packing", names, parent=parent)
         names = self.imply(who, names, "pack", parent)
         if not names:
+            self.implied.repeated += [parent] * self.in_hand(who, parent)
             self.attempt(who, event, True, "repeat", {}, [])
             return
         allowed = (

@@ -365,3 +365,13 @@ def test_number_of_containers_that_one_event_opens_is_limited(chain: SupplyHarne
         assert chain.submit("manufacturer-service", *events) == OK
     assert chain.ship("manufacturer", "hospital", *packs).code == "supply.too_many_containers"
     assert chain.ship("manufacturer", "hospital", *packs[1:]) == OK
+
+
+def test_a_receipt_of_what_the_member_has_packed_waits_and_is_then_a_repeat() -> None:
+    chain, item = SupplyHarness(), pack("1")
+    assert chain.commission("manufacturer", item).ok
+    assert chain.ship("manufacturer", "hospital", item).ok
+    assert chain.pack("hospital", "urn:box:1", item).ok
+    for may_wait, code in ((True, "supply.not_in_transit"), (False, "ok")):
+        receipt = chain.event("object", "OBSERVE", "receiving", [item], may_wait=may_wait)
+        assert chain.capture("hospital", receipt).code == code
