@@ -47,7 +47,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.quarantined": _HELD,
         "supply.held_inside": _HELD,
         "supply.in_transit": _GONE,
-        "supply.final": ("rejected.not_free", ("ship", "finish", "use")),
+        "supply.final": ("rejected.not_free", _LEAVING),
         "supply.not_in_transit": (UNANNOUNCED, ("receive",)),
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }

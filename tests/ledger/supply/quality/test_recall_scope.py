@@ -4,6 +4,7 @@ from itertools import permutations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.schema.goods import EXPORT, HOLDING, SupplyCapture
@@ -13,6 +14,7 @@ from ledger.state import decoded
 from ledger.supply.naming import packaging_levels
 from ledger.supply.outcomes import outcomes_of
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.evidence import evidence_in
 from ledger.supply.queries.recalled import dispensings, progress_of
 from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, groups, lot, pack, quantities
@@ -207,6 +209,17 @@ def test_a_vial_is_shared_for_four_weeks_after_its_first_use(chain: SupplyHarnes
     for days, code in ((0, "ok"), (27, "ok"), (2, "supply.final")):
         chain.timestamp_ms += days * DAY_MS
         assert chain.capture("hospital", mixing(chain, PACKS[2], f"{BAG}{days}")).code == code
+
+
+@pytest.mark.parametrize("days", [-1, 0, 1])
+def test_another_member_cannot_draw_from_an_opened_vial(chain: SupplyHarness, days: int) -> None:
+    chain.timestamp_ms += 2 * DAY_MS
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG)).ok
+    at_ms = chain.timestamp_ms + days * DAY_MS
+    chain.timestamp_ms += DAY_MS
+    clone = replace(mixing(chain, PACKS[2], f"{BAG}0"), event_time_ms=at_ms)
+    result = chain.capture("pharmacy", clone)
+    assert list(evidence_in({0: clone}, result)) == [("rejected.not_free", (PACKS[2],))]
 
 
 def test_an_invented_pack_does_not_block_what_others_made_of_its_lot(chain: SupplyHarness) -> None:
