@@ -199,11 +199,19 @@ class EventIndex:
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
         """Returns the values in `names` that occur in one of the fields `facets`, in any event with
-        a number up to `bound`."""
+        a number up to `bound`. It may miss those of the events that `partly_indexed` returns."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:
             return {by_key[key][1] for key in _in_use(rows, list(by_key), f"number <= {bound}")}
+
+    def partly_indexed(self, facets: Sequence[str], count_max: int) -> list[int]:
+        """Returns the numbers of the first `count_max` events that may have more values in the
+        fields `facets` than the index has."""
+        keys = _list(self._keys(_cut_marks((each, "") for each in facets)))
+        sql = f"SELECT DISTINCT number FROM event_term WHERE key IN ({keys}) ORDER BY 1 LIMIT ?"
+        with self._database.reading() as rows:
+            return [number for (number,) in rows.all(sql, (count_max,))]
 
     def find(
         self,

@@ -40,6 +40,14 @@ class Page(NamedTuple):
     next: Position | None
 
 
+class _Item(NamedTuple):
+    """An item's canonical `name`, and how it is `written` in the event `number`."""
+
+    number: int
+    name: str
+    written: str
+
+
 class Events:
     """The gateway's event query service. Searches share threads fairly among callers, and raise
     `DatabaseProblem` or `TooCostly`."""
@@ -187,28 +195,58 @@ class Events:
         `after` is where the previous page ended: an event number, and how many of that event's
         items were already listed.
         """
+        found, following = await self._items_after(caller, after, names_max)
+        names = {it.name for it in found}
+        first = await self._first_unindexed(caller, ANY_EPC, names)
+        new = (it.written for it in found if first.get(it.name, it.number) >= it.number)
+        return EpcPage(tuple(new), following)
+
+    async def has_value(self, caller: bytes, facets: Sequence[str], name: str) -> bool:
+        """Returns whether any event has the value `name` in one of the fields `facets`."""
+        known = await self._chain.in_thread(partial(self._index.known, facets, [name]))
+        return bool(known or await self._first_unindexed(caller, facets, {name}))
+
+    async def _first_unindexed(
+        self, caller: bytes, facets: Sequence[str], names: set[str]
+    ) -> dict[str, int]:
+        """Searches the events that are too large for the index. Maps each of `names` that they have
+        in the fields `facets` to the number of the first such event."""
+        find = partial(self._index.partly_indexed, facets, SCANNED_EVENTS_MAX + 1)
+        numbers = await self._executor.run(caller, find)
+        if len(numbers) > SCANNED_EVENTS_MAX:
+            raise too_complex()
+        first: dict[str, int] = {}
+        for number in reversed(numbers):
+            (opened,) = await self.open([number], complete=True)
+            texts = (await self._executor.run(caller, partial(facets_of, opened.event))).texts
+            first |= {it: number for each in facets for it in names if it in texts.get(each, ())}
+        return first
+
+    async def _items_after(
+        self, caller: bytes, after: tuple[int, int], names_max: int
+    ) -> tuple[list[_Item], tuple[int, int] | None]:
         number, skipped = after
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
         numbers = [each.position.number for each in candidates]
-        found: list[str] = []
+        found: list[_Item] = []
         for start in range(0, min(len(numbers), SCANNED_EVENTS_MAX), OPEN_BATCH_EVENTS):
             part = numbers[start : min(start + OPEN_BATCH_EVENTS, SCANNED_EVENTS_MAX)]
             for each in await self.open(part):
                 new = await self._chain.in_thread(partial(self._new_items, each))
-                for at, written in enumerate(new):
+                for at, item in enumerate(new):
                     if each.number == number and at < skipped:
                         continue
                     if len(found) == names_max:
-                        return EpcPage(tuple(found), (each.number, at))
-                    found.append(written)
+                        return found, (each.number, at)
+                    found.append(item)
         if len(numbers) > SCANNED_EVENTS_MAX:
-            return EpcPage(tuple(found), (numbers[SCANNED_EVENTS_MAX], 0))
-        return EpcPage(tuple(found), None)
+            return found, (numbers[SCANNED_EVENTS_MAX], 0)
+        return found, None
 
-    def _new_items(self, opened: Opened) -> list[str]:
+    def _new_items(self, opened: Opened) -> list[_Item]:
         items = list(epcs_of(opened.event))
         earlier = self._index.known(ANY_EPC, (name for name, _ in items), opened.number - 1)
-        return [written for name, written in items if name not in earlier]
+        return [_Item(opened.number, name, text) for name, text in items if name not in earlier]
 
     async def _find(
         self, caller: bytes, query: Query, position: Position | None

@@ -119,10 +119,8 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
     """Returns a query condition for the value that the URL path names under `top`, such as
     `shipping` in `/bizSteps/shipping`. Raises `EpcisProblem` (404) if the value is unknown."""
     name = canonical_name(context, top)
-    index = context.supply.index
-    if name not in top.standard and not await context.in_thread(
-        lambda: index.known(top.facets, [name])
-    ):
+    events = context.supply.events
+    if name not in top.standard and not await events.has_value(context.caller, top.facets, name):
         raise not_found(top.parameter, f"path.{top.parameter}")
     return OneOf(top.facets, frozenset({name}))
 

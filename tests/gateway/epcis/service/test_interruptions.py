@@ -238,6 +238,14 @@ async def test_event_with_too_many_values_to_index_is_still_found(
     for query in ("EQ_bizStep=storing", *(f"MATCH_epc={each}" for each in items)):
         assert await client.ids(query) == THREE[:1]
     assert await client.ids("MATCH_epc=urn:example:item:30") == []
+    for path in ("/epcs/urn:example:item:29", "/epcs/urn:example:item:29/events"):
+        assert (await client.get(path)).status == 200
+        assert (await client.get(path.replace("29", "30"))).status == 404
+    for each in items:
+        assert (await client.get(f"/epcs/{each}")).status == 200
+    await client.captured(event(3, epcList=items))
+    listed = (await client.get("/epcs?perPage=100")).document["member"]
+    assert [each for each in listed if each in items] == items
     for number in (1, 2):
         assert (
             len(await harness.a.gateway.supply.events.existing(event_id(number), [bytes(32)])) == 1
