@@ -1,14 +1,16 @@
 """Measures work in function calls, which unlike time are the same on every machine."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 T = TypeVar("T")
 
 
-def count_calls(work: Callable[[], T]) -> tuple[T, int]:
-    """Returns the result of `work`, and how many functions it called in this thread."""
+@contextmanager
+def counting_calls() -> Iterator[Callable[[], int]]:
+    """Yields a function that returns how many functions the block has called in this thread."""
     count = 0
 
     def counted(_frame: object, event: str, _argument: object) -> None:
@@ -17,6 +19,12 @@ def count_calls(work: Callable[[], T]) -> tuple[T, int]:
 
     sys.setprofile(counted)
     try:
-        return work(), count
+        yield lambda: count
     finally:
         sys.setprofile(None)
+
+
+def count_calls(work: Callable[[], T]) -> tuple[T, int]:
+    """Returns the result of `work`, and how many functions it called in this thread."""
+    with counting_calls() as count:
+        return work(), count()

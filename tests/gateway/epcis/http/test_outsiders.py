@@ -1,7 +1,6 @@
 """Intake, export and returns over REST."""
 
 import json
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -21,6 +20,7 @@ from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, events_in, problem
 from tests.gateway.epcis.http.market import PACK, PRODUCT, Market, commissioning
 from tests.support import outsiders
+from tests.support.calls import counting_calls
 from tests.support.outsiders import (
     AT_MS,
     CUSTOMER,
@@ -58,9 +58,10 @@ def written(market: Market) -> tuple[int, int]:
 
 @contextmanager
 def cheaply() -> Iterator[None]:
-    before = time.process_time()
-    yield
-    assert time.process_time() - before < 1
+    """Limits the work of a request, which the harness does in this thread."""
+    with counting_calls() as count:
+        yield
+    assert count() < 150_000
 
 
 async def rejection_code(market: Market, client: EpcisClient, event: dict[str, Any]) -> Any:
