@@ -12,7 +12,7 @@ from client.bundle import objects_at
 from client.epcis.barcode import read_barcode
 from client.epcis.identifiers import parse_identifier
 from client.epcis.keys import check_digit
-from gateway.fhir.names import Resource
+from gateway.fhir.names import GOODS_USED, Resource
 
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
@@ -40,7 +40,26 @@ _ANY_YEAR: Final = 2_000
 def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
-    gtins, lots, serials, barcodes = _stated(resource)
+    yield from _combined(*_stated(resource))
+    for used in goods_used(resource):
+        parts = [each for _, each in objects_at(used, ("extension",))]
+        codes, lots, serials = (
+            [text for it in parts if it.get("url") == name for text in _texts(it, "valueString")]
+            for name in ("identifier", "lot", "serial")
+        )
+        yield from _combined(list(codes), lots, serials, codes)
+    for _, inner in objects_at(resource, ("contained", "entry.resource")):
+        yield from goods_in(inner)
+
+
+def goods_used(resource: Resource) -> list[Resource]:
+    """Returns the extensions of `resource` that each name one product or device."""
+    return [it for _, it in objects_at(resource, ("extension",)) if it.get("url") == GOODS_USED]
+
+
+def _combined(
+    gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
+) -> Iterator[Goods]:
     for barcode in barcodes:
         gtin, lot, serial = _scanned(barcode.replace(" ", ""))
         gtins.append(gtin)
@@ -53,8 +72,6 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
     yield from filter(any, product(gtins, lots, serials))
-    for _, inner in objects_at(resource, ("contained", "entry.resource")):
-        yield from goods_in(inner)
 
 
 def bare(lot: str) -> str:

@@ -74,6 +74,7 @@ system is this prefix followed by the sender's name."""
 PARENT: Final = ":parent"
 """The suffix of the identifier system that names a document's original or a reading's report."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
+GOODS_USED: Final = f"{EXTENSION}goods-used"
 RETURNED: Final = f"{EXTENSION}returned"
 """The extension of a Patient that gives the date on which they came back after an erasure."""
 

@@ -12,7 +12,7 @@ from gateway.hl7v2.coverage import unmapped
 from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
 from gateway.hl7v2.message import Message, Rejected
 from gateway.hl7v2.resources import Conversion, Person
-from gateway.hl7v2.results import add_document, add_reports, with_joined_files
+from gateway.hl7v2.results import add_document, add_other_goods, add_reports, with_joined_files
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
 MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
@@ -73,6 +73,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}
         _MAPPERS[event](builder, message)
+        add_other_goods(builder, message)
     return Conversion(
         event,
         persons,

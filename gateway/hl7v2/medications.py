@@ -8,6 +8,7 @@ from client.fhir_json import Number
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required
 from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
+from gateway.hl7v2.devices import unread_goods
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
 from gateway.hl7v2.resources import UNNAMED, Fact
 from gateway.hl7v2.results import add_observations
@@ -68,7 +69,9 @@ def _add_vaccination(
     is_given = status in (None, "completed")
     used = lots.setdefault(key, []) if is_given else []
     used += filter(None, map(words, rxa.repetitions(15)))
+    goods = list(unread_goods(group.split("OBX")[0].segments))
     elements = {
+        "extension": goods,
         "status": status,
         "statusReason": builder.concept(rxa, 18),
         "vaccineCode": builder.to_concept(rxa.field(5)),
@@ -87,7 +90,7 @@ def _add_vaccination(
     if rxa.value(6) != _UNKNOWN_AMOUNT:
         elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
     defaults = {"status": "completed"}
-    fact = Fact(by_code=True, adds_lot=bool(used) and is_given and rxa.value(21) != "U")
+    fact = Fact(by_code=True, adds_lot=bool(used or goods) and is_given and rxa.value(21) != "U")
     added = builder.add(
         group, "Immunization", key, elements, fact=fact, defaults=defaults, **options
     )

@@ -7,9 +7,10 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
-from client.fhir_json import Value
+from client.fhir_json import Value, canonical
+from gateway.fhir.goods import goods_used
 from gateway.fhir.invariants import violations
-from gateway.fhir.names import EVENT_TIME, EXTENSION, KEY_SYSTEM, PARENT, Resource
+from gateway.fhir.names import EVENT_TIME, EXTENSION, GOODS_USED, KEY_SYSTEM, PARENT, Resource
 from gateway.hl7v2.message import Problem
 
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
@@ -211,9 +212,13 @@ def apply(
         lots = (
             it for each in (before, changes) for it in str(each.get("lotNumber") or "").split(", ")
         )
-        merged = changes["lotNumber"] = ", ".join(dict.fromkeys(filter(None, lots))) or None
-        if is_late and merged != before.get("lotNumber"):
-            return {converted.placeholder: before | {"lotNumber": merged}}
+        goods: Resource = {
+            "lotNumber": ", ".join(dict.fromkeys(filter(None, lots))) or None,
+            "extension": [*goods_used(before), *goods_used(changes)],
+        }
+        changes |= goods
+        if is_late and (after := _merged(converted, before, goods)) != before:
+            return {converted.placeholder: after}
     if is_late and converted.type == "MedicationRequest":
         after = _with_late_order(before, replace(converted, changes=changes))
         return {converted.placeholder: after} if after != before else {}
@@ -365,7 +370,8 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     if converted.type == "Observation" and value_of(changes):
         extensions = objects_at(stored, ("extension",))
         stored = {name: each for name, each in stored.items() if name.startswith(_FILING)}
-        stored["extension"] = [it for _, it in extensions if it.get("url") in _times(converted)]
+        kept = (GOODS_USED, *_times(converted))
+        stored["extension"] = [it for _, it in extensions if it.get("url") in kept]
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
     statuses = objects_at(stored, ("verificationStatus.coding",))
     if any(each.get("code") in ("entered-in-error", "refuted") for _, each in statuses):
@@ -414,6 +420,9 @@ def _change(resource: Resource, path: str, value: Value) -> None:
     elif ":" in path:
         others = [each for each in _list(old) if _object(each).get("use") != child]
         value = sorted(others + _list(value), key=lambda each: str(_object(each).get("use")))
+    elif name == "extension":
+        goods = {canonical(each): each for each in _list(value)}
+        value = [*goods.values(), *(it for it in _list(old) if _object(it)["url"] != GOODS_USED)]
     elif name == "result":
         value = _union(value, old)
     elif name == "content":

@@ -11,9 +11,11 @@ from itertools import groupby
 from typing import Any, Final
 
 from client.fhir_json import Number
+from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
+from gateway.hl7v2.devices import unread_goods
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
@@ -172,9 +174,29 @@ def add_observations(
             files.add_document(each, elements, **options)
 
 
+def add_other_goods(builder: Builder, message: Message) -> None:
+    """Adds an Observation for each device that belongs to no result or vaccination."""
+    options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
+    for segment in message.all("OBX", "PRT"):
+        for used in unread_goods([segment]):
+            text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
+            elements: Element = {
+                "extension": [used],
+                "status": "final",
+                "code": {"text": "Device named in a message"},
+                "subject": builder.patient,
+                "valueString": text,
+            }
+            if any(goods_in(elements)):
+                builder.add(Message([segment]), "Observation", text, elements, **options)
+            else:
+                warning = "the device has no GS1 UDI, lot or serial number and was left out"
+                builder.warn(segment, 0, "hl7v2.left_out", warning)
+
+
 def _results(group: Message) -> Iterator[Message]:
-    """Yields each observation segment (OBX) in `group` with its comment segments. Consecutive
-    segments that hold the lines of one text are yielded together."""
+    """Yields each observation segment (OBX) in `group` with its comments and participants.
+    Consecutive segments that hold the lines of one text are yielded together."""
 
     def same_text(result: Message) -> object:
         obx = result.header
@@ -183,7 +205,7 @@ def _results(group: Message) -> Iterator[Message]:
         return identity(obx.field(3)), obx.value(4), obx.value(11), obx.value(14)
 
     for _, results in groupby(group.groups("OBX"), same_text):
-        yield Message([each for result in results for each in result.all("OBX", "NTE")])
+        yield Message([each for result in results for each in result.all("OBX", "NTE", "PRT")])
 
 
 def _add_observation(
@@ -201,6 +223,7 @@ def _add_observation(
         "effectiveDateTime": builder.time(obx, 14) or shared.get("effectiveDateTime"),
         "referenceRange": [{"text": builder.one(obx, 7, lambda _: obx.text(7))}],
         "interpretation": builder.each(obx, 8, _interpretation),
+        "extension": list(unread_goods(result.segments)),
         "performer": builder.each(obx, 16, datatypes.staff),
         "note": [{"text": comment(result)}, {"text": unit and f"Unit: {unit}"}],
     }

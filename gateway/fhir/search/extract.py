@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value, compact
-from gateway.fhir.goods import Goods, goods_in, readings
+from gateway.fhir.goods import Goods, goods_in, goods_used, readings
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -164,9 +164,9 @@ class _Extraction:
 
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
         """Collects a Binary's security context, goods, and the values of composite parameters."""
-        # Most resources are Observations, which can name goods only in a string.
+        # Most resources are Observations, which can name goods only in a string or an extension.
         is_measurement = resource_type == "Observation" and "valueString" not in resource
-        if resource_type in GOODS_TYPES and not is_measurement:
+        if resource_type in GOODS_TYPES and (not is_measurement or goods_used(resource)):
             self._take_goods(goods_in(resource))
         if resource_type == "Binary":
             self._take(

@@ -534,3 +534,15 @@ def test_damaged_samples_convert_or_are_rejected_without_revealing_a_value(
                 problems = (error.problem,)
             assert "hl7v2.invalid" not in [each.code for each in problems]
             assert "secret" not in repr(problems)
+
+
+def test_devices_are_stored_once_and_stay_restricted() -> None:
+    udi = "(01)09521141012345(10)L1"
+    prt, rxa = f"PRT{'|' * 10}{udi}", f"RXA|0|1|20230201||03^^CVX{'|' * 20}{udi}"
+    store, data = Store(), frame("VXU^V04", f"ORC{'|' * 28}R", prt, rxa, prt)
+    store.send(data)
+    assert store.send(data) == []
+    for kind in ("Immunization", "Observation"):
+        (stored,) = store.all(kind)
+        assert canonical(stored["extension"]).count(udi.encode()) == 1
+        assert is_labeled(stored, ())

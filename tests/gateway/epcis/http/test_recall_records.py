@@ -187,6 +187,44 @@ async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market)
     assert {name: len(each) for name, each in found.items()} == {"Ames": 2, "Cole": 1, "Dunn": 1}
 
 
+async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
+    def dose(barcode: str, lot: str = "", action: str = "", at: int = 1) -> Any:
+        return "VXU^V04", at, f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}||||{barcode}"
+
+    def result(equipment: str, *more: str, status: str = "F", at: int = 1) -> Any:
+        obx = f"OBX|1|NM|RATE||{at}||||||{status}|||||||{equipment}"
+        return "ORU^R01", at, "OBR|1||NUMBER|PANEL", obx, *more
+
+    bad, good, prt = f"(01){PRODUCT}(10)L1", f"(01){PRODUCT}(10)L2", "PRT|1|AD||EQUIP||||||"
+    feeds = {
+        "Scanned": ("", dose(bad)),
+        "Separated": (NO_LOT, dose(f"01{PRODUCT}10L1\\X1D\\21S")),
+        "Typed": ("", dose(PRODUCT, "L1")),
+        "Spared": (None, dose(PRODUCT, "L2")),
+        "Mixed": ("", (*dose(bad), dose(good)[2])),
+        "Repeated": ("", dose(bad), dose(good, at=2)),
+        "Late": ("", dose(good, at=2), dose(bad)),
+        "Corrected": (None, dose(bad), dose(good, action="U", at=2)),
+        "Deleted": (None, dose(bad), dose("", action="D", at=2)),
+        "Measured": ("", result(f"ANALYZER~{bad}^^2.16.840.1.113883.3.3719^ISO")),
+        "Crossed": (None, result(f"{good}~(01){OTHER}(10)L1")),
+        "Finalized": ("", result(bad, status="P"), result("", at=2)),
+        "Misfiled": (None, result("", prt + bad), result("", status="W", at=2)),
+        "Second": ("", result("", prt + good, prt + bad)),
+        "Parts": ("", result("", f"{prt}||||||{PRODUCT}|||L1|S")),
+        "Lot": (NO_PRODUCT, result("", f"{prt}|||||||||L1")),
+        "Admitted": ("", ("ADT^A08", 1, prt + bad), ("ADT^A08", 2, prt + bad, prt + good)),
+    }
+    for family, (_, *sent) in feeds.items():
+        for kind, at, *segments in sent:
+            data = message(kind, at, pid(family, f"{family}^Al"), *segments)
+            data = data.replace(b"NUMBER", family.encode())
+            await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, await recalled_lot(market))
+    cautions = {family: " ".join(record["cautions"]) for family, (record,) in found.items()}
+    assert cautions == {family: it[0] for family, it in feeds.items() if it[0] is not None}
+
+
 async def test_reads_are_logged_and_unread_records_are_counted(market: Market) -> None:
     harness, recall = market.harness, await recalled_lot(market)
     ames, bell = [await write(market, each, shot("L1")) for each in ("Ames", "Bell")]
