@@ -158,8 +158,11 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
     @property
     def is_early(self) -> bool:
         """Whether the event should be sent again later. The rejection was not published."""
-        may_change = self.code in {*EARLY, BEHIND} or self.code.startswith("return.")
-        return may_change and self.event is not None and self.event.may_wait
+        if self.event is None or not self.event.may_wait:
+            return False
+        if self.event.is_intake:
+            return self.code == "supply.not_sold"
+        return self.code in {*EARLY, BEHIND} or self.code.startswith("return.")
 
 
 @dataclass(slots=True)

@@ -108,7 +108,9 @@ def addressed(
         is_receipt = each.binding and rule.who == "receiver"
         if is_receipt and sources and sources.isdisjoint(parties):
             is_back = rule.effect == "receive" and outline.disposition == RETURNED
-            found[position] = replace(each, visibility="parties", vouched=is_back)
+            found[position] = replace(
+                each, visibility="parties", vouched=is_back, is_from_outside=not is_back
+            )
         if not is_export(outline):
             continue
         try:

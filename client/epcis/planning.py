@@ -115,6 +115,8 @@ class PlannedEvent(Redacted, frozen=True):
     place: str = ""
     despite_hold: bool = False
     may_wait: bool = False
+    is_intake: bool = False
+    is_from_outside: bool = False
     disputes: bool = False
 
     @property
@@ -161,7 +163,9 @@ class PlannedEvent(Redacted, frozen=True):
             labels=self.labels,
             due_ms=self.due_ms,
             despite_hold=self.despite_hold,
-            may_wait=self.may_wait,
+            # An intake brings its own history, so it can lack only the sale of its goods.
+            may_wait=self.may_wait and not self.is_intake,
+            awaits_sale=self.binding and self.may_wait and (self.is_intake or self.is_from_outside),
             disputes=self.disputes,
         )
 
@@ -200,8 +204,8 @@ def plan(
                 stepwise=stepwise,
                 due_ms=options.due_ms,
                 place=event.place,
-                # An intake brings its own history, so it has nothing to wait for.
-                may_wait=options.binding and not (options.final or options.intake),
+                may_wait=options.binding and not options.final,
+                is_intake=options.intake,
             )
             if options.patient is not None:
                 each = replace(each, tags=tags_of(wallet, options.patient, event_id))

@@ -186,6 +186,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `shipper` is the member whose shipment the event voids. `despite_hold` admits that goods on
     quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
     says that the sender has items which another member's late event took, and makes them suspect.
+    An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
+    has yet to export its goods.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -220,6 +222,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     shipper: MemberId | None = None
     despite_hold: bool = False
     disputes: bool = False
+    awaits_sale: bool = False
 
     @property
     def declares_error(self) -> bool:

@@ -288,6 +288,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask the sender to void the shipment. If you are its receiver, name your own GLN as "
             "the destination.",
         ),
+        "supply.not_sold": Explanation(
+            "The intake brings back goods that no member has shipped out of the consortium.",
+            "Capture the file again once their seller has captured its shipping.",
+        ),
         "supply.not_taken": Explanation(
             "The event disputes items, but no late event has taken any of them from you.",
             "Report the items as suspect, which alerts their custodian and their manufacturer.",

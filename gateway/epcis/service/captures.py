@@ -318,7 +318,8 @@ class Captures:
         events = batch.events
         if self._is_overdue(batch):
             events = [replace(each, may_wait=False) for each in events]
-        item = self.waiting.blocked_item(batch) if events[0].may_wait else None
+        takes_turn = events[0].may_wait and not events[0].is_intake
+        item = self.waiting.blocked_item(batch) if takes_turn else None
         is_final = events[0].binding and not batch.events[0].may_wait
         if is_final and batch.given and not self.waiting.with_id(events[0].id):
             item = min(batch.given & self.waiting.given(), default=None)

@@ -34,7 +34,7 @@ from ledger.state import decoded
 from ledger.supply.custody import lot_for
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import product_name
-from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
+from ledger.supply.queries.manifests import BlockMissing, CorrectedManifest, Load, Manifest
 from ledger.supply.timeline import is_effective
 from node.backend import Busy
 
@@ -65,7 +65,7 @@ class Shipments:
         """
         chain = self.chain
         manifests = [
-            Manifest(chain.state, chain.supply_actions(), number)
+            CorrectedManifest(chain.state, chain.supply_actions(), number)
             for number in await self._shippings(event_id)
         ]
         if not manifests:
@@ -82,9 +82,9 @@ class Shipments:
         )
         numbers = {*origins.values(), *(number for each in loads for number in each.events)}
         opened = await self.events.open(sorted(numbers), complete=True)
-        return await chain.in_thread(
-            lambda: self._write(event_id, manifest, loads, origins, opened)
-        )
+        file = await chain.in_thread(lambda: self._file(event_id, manifest, loads, origins, opened))
+        file = replace(file, is_reordered=any(each.is_reordered for each in manifests))
+        return await chain.in_thread(lambda: file.xml(chain.clock.wall_ms()))
 
     async def _shippings(self, event_id: str) -> list[int]:
         """Returns the number of a shipping event, or those of its parts if it was divided."""
@@ -103,14 +103,14 @@ class Shipments:
         # A shipping event in an intake describes the supplier's shipment, not ours.
         return is_shipping and not entry.vouched and entry.organization == self.chain.member
 
-    def _write(
+    def _file(
         self,
         event_id: str,
         manifest: Manifest,
         loads: Sequence[Load],
         origins: Mapping[str, int],
         opened: Sequence[Opened],
-    ) -> bytes:
+    ) -> ShipmentFile:
         state = decoded(self.chain.state)
         documents = _Documents(opened, self.products)
         shipping = replace(documents.events[loads[0].events[0]], event_id=event_id)
@@ -164,8 +164,7 @@ class Shipments:
             if (product := PRODUCT.get(state, gtin)) is not None
         }
         prefixes = documents.prefixes.union(*(each.gs1_prefixes for each in members(state)))
-        file = ShipmentFile(shipping, events, products, self._addresses(), prefixes, self.affirms)
-        return file.xml(self.chain.clock.wall_ms())
+        return ShipmentFile(shipping, events, products, self._addresses(), prefixes, self.affirms)
 
     def _addresses(self) -> Mapping[str, Mapping[str, str]]:
         try:

@@ -18,13 +18,13 @@ from client.epcis.keys import Kind
 from client.epcis.planning import PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.epcis.service.jobs import Job, Wait
-from ledger.schema.goods import CONTAINER, EVENT_COUNT
+from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
 from ledger.schema.stock import CARD, UNNAMED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import custody_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events.steps import is_given
-from ledger.supply.holdings import holdings_of
+from ledger.supply.holdings import ended, holdings_of
 from ledger.supply.naming import is_class
 from limits.budget import FairBudget
 
@@ -91,7 +91,7 @@ class Batch:
             if event.error_declaration is not None:
                 self.declarations.append(planned)
                 continue
-            is_dose = is_given(outline)
+            is_dose = is_given(outline) and not planned.is_intake
             named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
             for each in filter(None, named):
                 key = serial_key(each.gtin) if each.kind is Kind.SGTIN else None
@@ -101,11 +101,17 @@ class Batch:
                     self.given.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
-        size = sum(len(each.document) for each in events) + _ITEM_BYTES * len(self.items)
+        size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
+            self.items
+        )
         self.size = max(size, BATCH_BYTES_MIN)
         if not self.given and all(step in _ARRIVALS for step, _ in self.steps.values()):
             # Arrivals take no turn: on a round trip, an event can depend on a later one.
             self.items = {}
+        if events[0].is_intake:
+            # The file's history begins before the sale that it awaits, which must not wait for it.
+            shipped = [time_ms for step, time_ms in self.steps.values() if step == "shipping"]
+            self.items = dict.fromkeys(self.items, max(shipped)) if shipped else {}
         self.retries = 0
         self.not_before_s = 0.0
         self.seen: int | None = None
@@ -207,14 +213,16 @@ class WaitingEvents:
 
 def fingerprint(state: DecodedState, member: str, goods: str) -> int:
     """Returns a number that changes when an event affects the item `goods`, or `member`'s part of
-    that lot. Without `goods`, it changes with every event. Blocking."""
+    that lot or its exports. Without `goods`, it changes with every event. Blocking."""
     if not goods:
         return hash(EVENT_COUNT.get(state))
     if is_class(goods):
+        holdings = Overlay(state).scan(HOLDING.prefix_for(goods), HOLDING)
         entries = (
             CARD.get(state, member, goods),
             UNNAMED.get(state, member, goods),
             unbacked(state, goods, member),
+            *(it for key, it in holdings if key.endswith(ended("", "exported").encode())),
         )
         return hash((goods, entries, *holdings_of(Overlay(state), goods, member)))
     return hash((goods, custody_of(state, goods), CONTAINER.get(state, goods)))

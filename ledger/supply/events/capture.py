@@ -85,11 +85,14 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     _check_time(context)
     if action.vouched and action.binding and not action.declares_error:
         vouching.check_intake(context)
+        claims.check_sold(context)
         if claims.contest(context):
             context = EventContext(
                 request, organization, replace(action, binding=False), rule, number
             )
             _check_new(context)
+    elif action.awaits_sale and rule.effect == "receive" and not action.declares_error:
+        vouching.check_announced(context)
     try:
         reversed_event = apply_event(context)
     except Rejected as rejection:
@@ -182,6 +185,7 @@ def apply_event(context: EventContext) -> int | None:
         if effect not in _ADDING:
             measure(context)
         hold_unmatched(context)
+        vouching.take_container(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

@@ -40,6 +40,30 @@ def decide(request: Request, action: ClaimDecide) -> None:
     CLAIM.put(request.state, action.organization, action.claim, entry=entry)
 
 
+def check_sold(context: EventContext) -> None:
+    """Rejects an intake of goods whose sale to an outside company may not have arrived yet. The
+    intake would otherwise count as a claim, as a counterfeit, or as a repetition."""
+    action, is_commissioning = context.action, context.rule.effect == "commission"
+    if not action.awaits_sale or CLAIM.get(context.state, context.organization, facts_of(action)):
+        return
+
+    def check(item: str) -> None:
+        found, gtin = _existing(context, item), gtin_of(item)
+        is_new_pack = is_commissioning and bool(gtin)
+        if found is None:
+            if is_new_pack and vouching.refusal(context, class_of(gtin, action.lot)):
+                raise Rejected("supply.not_sold")
+        elif found.status == "active" and (is_new_pack or found.custodian != context.organization):
+            raise Rejected("supply.not_sold")
+
+    if action.parent is not None:
+        context.at("parent", check, action.parent)
+    context.each(action.items, "items", check)
+    for index, each in enumerate(action.quantities if is_commissioning else ()):
+        if vouching.refusal(context, each.item_class) and _shortfall(context, each) > 0:
+            raise Rejected("supply.not_sold", f"quantities[{index}].amount")
+
+
 def contest(context: EventContext) -> bool:
     """Opens a claim and returns True if another member's intake is in the way of this one.
     Otherwise, closes the event's claim, if it has one. Rejects a claim that is already open."""

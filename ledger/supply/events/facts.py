@@ -23,6 +23,6 @@ def facts_of(action: SupplyCapture) -> bytes:
     bare = replace(
         action, event=_NO_KEY, declaration=None, content=_NO_CONTENT, labels=(), due_ms=None
     )
-    bare = replace(bare, binding=True, may_wait=False, heavy=False)
+    bare = replace(bare, binding=True, may_wait=False, awaits_sale=False, heavy=False)
     bare = replace(bare, despite_hold=False, disputes=False)
     return sha256(_CAPTURE.encode(bare)).digest()

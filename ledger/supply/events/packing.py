@@ -26,10 +26,10 @@ from ledger.schema.goods import (
 from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import custody_of, exposure_inside, gtin_of
+from ledger.supply.custody import exposure_inside, gtin_of
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.events.vouching import break_up, take_exported
+from ledger.supply.events.vouching import break_up
 from ledger.supply.naming import is_same_trade_item, names_in
 from ledger.supply.outcomes import link
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
@@ -125,9 +125,6 @@ class Packer:
 
     def _open(self, parent: str) -> None:
         context = self._context
-        found = custody_of(context.state, parent) if context.action.vouched else None
-        if found is not None and found.status == "exported":
-            take_exported(context, parent, found)
         known = context.state.read(ITEM.key(parent), ITEM)
         is_new = known is None or known.status in {"decommissioned", "undone"}
         if is_new and not gtin_of(parent):

@@ -23,7 +23,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.custody import Custody, lot_of, product_of
+from ledger.supply.custody import Custody, custody_of, lot_of, product_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
 from ledger.supply.holdings import ended, parts_of
@@ -42,6 +42,24 @@ def check_intake(context: EventContext) -> None:
         raise Rejected("supply.not_intake", "step")
     if effect == "ship" and context.action.receiver != context.organization:
         raise Rejected("supply.not_intake", "receiver")
+
+
+def check_announced(context: EventContext) -> None:
+    """Rejects a receipt from outside the consortium of an item that the member already has. Its
+    sale and the supplier's file may be missing, and the receipt would pass for a repetition."""
+
+    def check(item: str) -> None:
+        found = custody_of(context.state, item)
+        if found is None or found.status != "active" or found.shipment is not None:
+            return
+        is_rescan = bool(found.containers and found.entry.vouch)
+        is_latest = found.outer.dated_ms < context.at_ms
+        if found.custodian == context.organization and is_latest and not is_rescan:
+            raise Rejected("supply.not_in_transit")
+
+    if context.action.parent is not None:
+        context.at("parent", check, context.action.parent)
+    context.each(context.action.items, "items", check)
 
 
 def check_label(context: EventContext, item: str) -> None:
@@ -103,6 +121,17 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
     vouch = Vouch(context.organization, exporter)
     context.write(item, replace(entry, custodian=vouch.member, status="active", vouch=vouch))
     context.before = "exported"
+
+
+def take_container(context: EventContext) -> None:
+    """Brings back the exported container that an intake fills. The file may repeat a packing from
+    before the sale, which must not pass for a late correction of that sale."""
+    parent = context.action.parent
+    if context.action.vouched and context.rule.effect == "pack" and parent is not None:
+        found = custody_of(context.state, parent)
+        if found is not None and found.status == "exported":
+            take_exported(context, parent, found)
+            context.settle()
 
 
 def break_up(context: EventContext, item: str, member: str, status: Status) -> None:

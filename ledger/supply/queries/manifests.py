@@ -5,9 +5,11 @@ Goods without serial numbers can be unpacked implicitly, and no event says how m
 therefore come from the table `PACKED_AMOUNT`.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
     EMPTIED,
@@ -23,10 +25,10 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of
 from ledger.supply.events.steps import rule_of
-from ledger.supply.histories import numbers_between
+from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import ActionAt, numbers_before, stays_packed
-from ledger.supply.timeline import is_effective
+from ledger.supply.timeline import Timeline, is_effective, time_of
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -80,7 +82,9 @@ class Manifest:
     def origin(self, name: str) -> int:
         """Returns the number of the earliest state-changing (binding) event of the item or lot
         `name` that was not reversed. This is normally the event that commissioned it."""
-        numbers = numbers_between(self._state, name, self._history(name), 0, self._shipping)
+        numbers = numbers_between(
+            self._state, name, self._history(name), 0, next_event(self._state)
+        )
         return next((each for each in numbers if is_effective(self.event(each))), self._shipping)
 
     def _load(self, container: str) -> Load:
@@ -93,16 +97,26 @@ class Manifest:
                 events.append(number)
                 named = names_in(self.action(event).items)
                 items |= dict.fromkeys(each for each in named if self._is_in(each, container))
-        amounts = tuple(self._amounts(container)) if events else ()
+        amounts = tuple(self._amounts(container, lambda it: it <= self._shipping)) if events else ()
         return Load(container, tuple(sorted(items)), amounts, tuple(events))
 
-    def _amounts(self, container: str) -> Iterator[ClassQuantity]:
-        counts, end = dict[str, int](), PACKED_AMOUNT.key(container, self._shipping + 1, "")
-        for key, raw in self._state.scan(PACKED_AMOUNT.prefix_for(container)):
-            if key >= end:
-                break
-            counts[key[len(end) :].decode()] = PACKED_AMOUNT.decode(raw).number
-        for name, count in sorted(counts.items()):
+    def _amount_rows(self, container: str) -> Iterator[tuple[int, str, int]]:
+        """Yields the event number, lot and new amount for each change to a container's amounts."""
+        prefix, end = PACKED_AMOUNT.prefix_for(container), len(PACKED_AMOUNT.key(container, 0, ""))
+        for key, raw in self._state.scan(prefix):
+            number = int.from_bytes(key[len(prefix) : end], "big")
+            yield number, key[end:].decode(), PACKED_AMOUNT.decode(raw).number
+
+    def _amounts(
+        self, container: str, is_earlier: Callable[[int], bool]
+    ) -> Iterator[ClassQuantity]:
+        """Adds up the changes to a container's amounts whose event number `is_earlier`."""
+        counts, inside = Counter[str](), Counter[str]()
+        for number, name, count in self._amount_rows(container):
+            if is_earlier(number):
+                counts[name] += count - inside[name]
+            inside[name] = count
+        for name, count in sorted((+counts).items()):
             lot = LOT.get(self._state, name)
             if lot and (amount := amount_of(count, lot.unit or "")):
                 yield ClassQuantity(name, amount)
@@ -144,3 +158,54 @@ class Manifest:
         if action is None:
             raise BlockMissing
         return action
+
+
+class CorrectedManifest(Manifest):
+    """A manifest that goes by event times for the containers that late events have touched.
+
+    Once the loads are read, `is_reordered` says if there were any. Their contents can be inexact,
+    because a long history is not put in order, and implied unpackings of amounts are guesses.
+    """
+
+    is_reordered = False
+
+    def _load(self, container: str) -> Load:
+        recorded, at_ms = super()._load(container), time_of(self.event(self._shipping))
+        emptied = self._last_emptied(container)
+        changes = {number for number, _, _ in self._amount_rows(container) if number >= emptied}
+        changes.update((self._shipping,), self._since(container, emptied))
+        changes.update(*(self._since(each, self._shipping) for each in recorded.items))
+        if not any(self._is_misplaced(each, at_ms) for each in changes):
+            return recorded
+        self.is_reordered = True
+
+        def is_earlier(number: int) -> bool:
+            return (time_of(self.event(number)), number) <= (at_ms, self._shipping)
+
+        try:
+            items = Timeline(self._state).contents(container, at_ms)
+        except Rejected:  # The container has too many events to put in order.
+            items = None
+        packings = [
+            number
+            for number in self._since(container, 0)
+            if is_effective(event := self.event(number)) and is_earlier(number)
+            if event.parent == container and rule_of(event).effect == "pack"
+        ]
+        if items is None or not packings:
+            return recorded
+        amounts = tuple(self._amounts(container, is_earlier))
+        return Load(container, tuple(sorted(items)), amounts, tuple(reversed(packings)))
+
+    def _is_misplaced(self, number: int, at_ms: int) -> bool:
+        """Returns True if an event that precedes the shipping at `at_ms` arrived late."""
+        event = self.event(number)
+        if not is_effective(event) or rule_of(event).effect in {"observe", "receive", "accept"}:
+            return False
+        if number > self._shipping:
+            return time_of(event) < at_ms
+        return event.late
+
+    def _since(self, item: str, first: int) -> Iterator[int]:
+        last = next_event(self._state)
+        return numbers_between(self._state, item, self._history(item), first, last)

@@ -60,7 +60,8 @@ def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> 
     intake = ("supply", "capture", file, "--intake", "--as", "hospital-b")
     cli.capture("hospital-a", outsiders.made([pack]), more=["--intake"])
     for _ in range(2):
-        assert "supply.contested" in cli.fails(*intake)["cause"]
+        assert "--final" in cli.fails(*intake)["fix"]
+    assert "supply.contested" in cli.fails(*intake, "--final")["cause"]
     shown = cli.output("supply", "alerts", "--as", "regulator")
     claims = re.findall(r"intake\.contested .* ([0-9a-f]{64}) .*hospital-b.*hospital-a", shown)
     assert len(claims) == 2, shown

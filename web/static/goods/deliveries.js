@@ -214,6 +214,7 @@ function Upload({ session, reload }) {
     });
     await reload();
     if (problem?.code === "supply.contested") throw new Problem("intake.contested", problem);
+    if (problem?.code === "supply.not_sold") throw new Problem("intake.waiting", problem);
     if (problem) throw new Problem("intake.stopped", problem);
     setTaken(file.name);
   }

@@ -146,3 +146,37 @@ async def test_addresses_and_the_statement_come_from_the_configuration(
     named = root.findall(".//attribute[@id='urn:epcglobal:cbv:mda#name']")
     assert {each.text for each in named} == {MANUFACTURER, B}
     assert root.findtext(STATEMENT) == "true"
+
+
+@pytest.mark.parametrize("order", ["01234", "12304", "02314", "23104", "01324"])
+async def test_late_events_correct_the_file_and_it_says_so(market: Market, order: str) -> None:
+    await market.register(PRODUCT)
+    kept, taken, added, sold = packs = [names.pack(PRODUCT, each) for each in "KTAS"]
+    case, lot = names.sscc(1), names.lot(PRODUCT, "L2")
+
+    def bags(count: int) -> dict[str, Any]:
+        return {"childQuantityList": [{"epcClass": names.link(lot), "quantity": count}]}
+
+    await market.a.captured(
+        events.commissioning(MANUFACTURER, packs, "L1", "2031-06-30", AT_MS),
+        events.making(MANUFACTURER, lot, "100", "", "2031-06-30", AT_MS),
+        events.packing(MANUFACTURER, case, [kept, taken, sold], AT_MS + 1) | bags(10),
+    )
+    removed = {"childEPCs": [names.link(taken)]} | bags(3)
+    story = (
+        (market.a, events.unpacking(MANUFACTURER, case, AT_MS + 2) | removed),
+        (market.a, events.packing(MANUFACTURER, case, [added], AT_MS + 3) | bags(5)),
+        (market.a, events.shipping(MANUFACTURER, [sold], THIRD, AT_MS + 4)),
+        (market.a, events.shipping(MANUFACTURER, [case], B, AT_MS + 5)),
+        (market.b, events.unpacking(B, case, AT_MS + 6)),
+    )
+    ids = {each: await capture(*story[int(each)]) for each in order}
+    raw = await shipment_file(market.a, ids["3"])
+    assert [summary(each) for each in parse_document(raw).events] == [
+        ("commissioning", "L1", {kept, added}),
+        ("commissioning", "L2", {f"12 {lot}"}),
+        ("commissioning", "", {case}),
+        ("packing", case, {kept, added, f"12 {lot}"}),
+        ("shipping", "", {case}),
+    ]
+    assert (b"out of order" in raw) == (order != "01234")

@@ -133,3 +133,10 @@ def test_rejected_event_changes_nothing(chain: SupplyHarness) -> None:
         == "supply.already_commissioned"
     )
     assert chain.state.entries == before
+
+
+def test_an_unrelated_member_can_neither_dispute_nor_take_in_a_pack(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", pack("1")).ok
+    dispute = chain.observe("hospital", "inspecting", pack("1"), binding=False, disputes=True)
+    intake = chain.commission("hospital", pack("1"), vouched=True, awaits_sale=True)
+    assert (dispute.code, intake.code) == ("supply.not_taken", "supply.not_sold")
