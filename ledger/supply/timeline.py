@@ -16,7 +16,9 @@ LATE_MS: Final = 3 * DAY_MS
 LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
 READS_MAX: Final = 32_768
-"""How many history entries one event may read, across all of its items."""
+"""How many history entries one event may read to be judged, and again to settle its items."""
+_STEPS_PER_READ: Final = 4
+"""Going through this many moves again, to follow an item, counts as reading one entry."""
 _LIKE_PACKING: Final[dict[Effect, Effect]] = {"attach": "pack", "detach": "unpack"}
 
 
@@ -74,6 +76,7 @@ class Timeline:
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
+        self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
         self._cut: set[str] = set()
         self._reads = 0
 
@@ -81,6 +84,7 @@ class Timeline:
         """Forgets what was read, after the current event has been stored."""
         self._moves.clear()
         self._emptyings.clear()
+        self._places.clear()
         self._reads = 0
 
     def after(self, item: str, at_ms: int) -> list[Move]:
@@ -90,6 +94,11 @@ class Timeline:
     def locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         """Returns the move that determined who had `item` at `at_ms`, or None if that is unknown,
         and the containers around it at that time, innermost first."""
+        if (item, at_ms) not in self._places:
+            self._places[item, at_ms] = self._locate(item, at_ms)
+        return self._places[item, at_ms]
+
+    def _locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         containers: list[str] = []
         for _ in range(NESTED_LEVELS_MAX + 1):
             moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
@@ -123,7 +132,9 @@ class Timeline:
         if start is None:
             return None, []
         guesses = [it for it in self._guesses[item] if it.number > start.number]
-        return start, sorted(it for it in (*moves, *guesses) if it > start)
+        ahead = sorted(it for it in (*moves, *guesses) if it > start)
+        self._count_reads(len(ahead) // _STEPS_PER_READ)
+        return start, ahead
 
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
@@ -234,7 +245,6 @@ class Timeline:
             return None  # An emptying does not say which items were inside.
         if is_guess:
             effect = "unpack"
-        is_intake = event.vouched and effect in ("pack", "ship")
         is_scan = effect in ("receive", "accept") or (effect == "pack" and not is_child)
         return Move(
             time_of(event),
@@ -245,7 +255,7 @@ class Timeline:
             "active" if is_guess else "exported" if is_export(event) else rule.status,
             event.parent if is_child and effect == "pack" else None,
             event.recorded_ms,
-            is_return=is_intake or (effect == "receive" and event.disposition == RETURNED),
+            is_return=effect == "receive" and event.disposition == RETURNED,
             is_guess=is_guess,
             is_rescan=is_scan and kind == "repeated",
             is_applied=kind in (None, "unnamed", "taken"),

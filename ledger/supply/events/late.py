@@ -1,8 +1,9 @@
 """Applies a *late* event, one that arrives after events that happened later (ADR 0076).
 
-A late event is judged by who had the goods at its time, and never overrides a later event that
-names the same item. For such an item, it only completes the history. An item that merely traveled
-on inside a container was never seen there, so the late event corrects its place.
+An event is accepted if its member had the goods at its time, and their later events can follow it.
+For an item with a later event of its own, it only completes the history. An item that merely
+traveled on inside a container was never seen there, so the event takes it back. Afterward,
+`ledger.supply.events.settling` moves each item to where its history ends.
 """
 
 from collections.abc import Callable, Iterator
@@ -129,12 +130,8 @@ class Late:
             yield
             return
         there, here = place_of(context, parent), Place(self._member)
-        before = context.container(parent)
         relocate(context, parent, there, here)
         yield
-        after = context.container(parent)
-        if there.packed and after.worst_ms > max(before.worst_ms, 0):
-            raise overtaken()  # The bounds that the outer containers keep would no longer hold.
         relocate(context, parent, here, there)
 
     def _arrange_parent(self, parent: str) -> None:
@@ -151,6 +148,10 @@ class Late:
         is_listed = self._effect == "pack" or bool(
             context.action.items or context.action.quantities
         )
+        first = min(self._timeline.after(parent, -1), key=lambda it: it.number)
+        is_foreign = first in later and first.member != self._member
+        if is_foreign and self._effect == "unpack" and context.action.quantities:
+            raise overtaken()  # Only the member's own word shows that it ever had this container.
         is_reused = any(it.is_filling or it in self._timeline.emptyings(parent) for it in later)
         if is_reused and not is_listed and not context.container(parent).loose:
             self._empty(parent)

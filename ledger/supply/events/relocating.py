@@ -18,6 +18,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
+from ledger.supply.quality.cold_chain import worst_of
 from ledger.supply.tallies import Tally
 
 _LOT_COST: Final = 16
@@ -65,17 +66,16 @@ def place_in(context: EventContext, packed: Packed) -> Place:
     return place_of(context, packed.container)._replace(packed=packed)
 
 
-def move_to(context: EventContext, item: str, target: Place, *, is_delivery: bool) -> None:
-    """Moves an item to `target`, with the holds of the containers that it leaves. A delivery, or
-    its reversal, does not change what a shipment lists as shipped."""
+def move_to(context: EventContext, item: str, target: Place, *, shipment: int | None) -> None:
+    """Moves an item to `target`, with the holds of the containers that it leaves. What `shipment`
+    lists as shipped does not change, because the item did travel in it."""
     state, source = context.state, place_of(context, item)
     if source.packed is not None:
         pick(context, source.packed.container, [item], is_implied=False)
-    number = (source.shipment or target.shipment) if is_delivery else None
-    shipped = () if number is None else read_shipment(state, number).shipped
+    shipped = () if shipment is None else read_shipment(state, shipment).shipped
     relocate(context, item, source._replace(packed=None), target)
-    if number is not None and not (source.packed or target.packed):
-        write_shipment(state, number, replace(read_shipment(state, number), shipped=shipped))
+    if shipment is not None:
+        write_shipment(state, shipment, replace(read_shipment(state, shipment), shipped=shipped))
 
 
 def relocate(context: EventContext, item: str, source: Place, target: Place) -> None:
@@ -108,16 +108,21 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
         goods.add(context.container(around.outermost).contents)
         context.check_lots(len(goods.classes()))
         count_inside(context, around, [(item, entry)], 1)
-        _deepen(context, item, (around.item, *around.containers))
+        _raise_bounds(context, item)
 
 
-def _deepen(context: EventContext, item: str, containers: tuple[str, ...]) -> None:
-    """Raises the nesting depth of the `containers` around `item`, innermost first, as needed."""
-    for levels, name in enumerate(containers, context.container(item).levels + 1):
-        if levels > NESTED_LEVELS_MAX:
+def _raise_bounds(context: EventContext, item: str) -> None:
+    """Raises the nesting depth and worst exposure of the containers around `item`, as needed."""
+    while packed := (entry := context.known(item)).packed:
+        inner, outer = context.container(item), context.container(packed.container)
+        if inner.levels >= NESTED_LEVELS_MAX:
             raise Rejected("supply.too_deep", "parent")
-        container = context.container(name)
-        context.save_container(name, replace(container, levels=max(container.levels, levels)))
+        outer = replace(outer, levels=max(outer.levels, inner.levels + 1))
+        worst_ms = worst_of(entry, inner if entry.contains else None)
+        if worst_ms is not None:
+            outer = replace(outer, worst_ms=max(outer.worst_ms, worst_ms - packed.exposure_ms))
+        item = packed.container
+        context.save_container(item, outer)
 
 
 def note_corrections(context: EventContext) -> None:

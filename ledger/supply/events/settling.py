@@ -57,7 +57,8 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
         around, _ = context.timeline.locate(found.containers[0], move.at_ms)
         if around is not None and around.holder == move.member:
             return True
-    return (found.custodian, holder_of(context, found)) == (move.member, move.holder)
+    place = found.custodian, holder_of(context, found), found.status
+    return place == (move.member, move.holder, move.status)
 
 
 def settle(context: EventContext) -> None:
@@ -72,7 +73,7 @@ def settle(context: EventContext) -> None:
         if target is not None:
             was = SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
             SETTLED.put(context.state, context.number, item, entry=was)
-            move_to(context, item, target, is_delivery=not (target.packed or target.shipment))
+            move_to(context, item, target, shipment=None if was.packed else was.shipment)
         if packed := context.known(item).packed:
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
@@ -89,7 +90,9 @@ def _destination(context: EventContext, item: str) -> Place | None:
     if containers:
         name = containers[0]
         packed = Packed(name, context.container(name).generation, context.known(name).exposure_ms)
-        return None if found.containers[:1] == (name,) else place_in(context, packed)
+        # Unpacking would make a used pack look new.
+        stays = found.containers[:1] == (name,) or found.entry.uses
+        return None if stays else place_in(context, packed)
     if last is None or last.status != "active":
         return None
     if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
@@ -126,5 +129,4 @@ def unsettle(context: EventContext, number: int) -> None:
         if all(is_untouched(context, number, each) for each in involved):
             target = Place(was.custodian, was.shipment)
             target = place_in(context, was.packed) if was.packed else target
-            entry = context.known(was.item)
-            move_to(context, was.item, target, is_delivery=not (entry.packed or entry.shipment))
+            move_to(context, was.item, target, shipment=None if was.packed else was.shipment)

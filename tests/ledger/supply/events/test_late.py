@@ -198,6 +198,36 @@ def test_only_a_receipt_of_its_contents_delivers_a_late_case(
     assert chain.custody(pack("a")).custodian == holder
 
 
+@pytest.mark.parametrize(("item", "scan"), [("c", "c"), ("case", "case"), ("case", "a b")])
+def test_a_declaration_undoes_a_delivery(chain: SupplyHarness, item: str, scan: str) -> None:
+    trips = f"M shipping {item} W, W shipping {item} H, H receiving {item}, H shipping {item} P"
+    first = "" if item == scan else f"W receiving {item}, "
+    trips = trips.replace("W shipping", f"{first}W shipping")
+    *story, late, receipt = begin(
+        chain, f"{trips}, P receiving {item}, P shipping {item} W, W receiving {scan}"
+    )
+    story.insert(2 if first else 1, receipt)
+    assert all(chain.capture(*each).ok for each in story)
+    before = goods(chain)
+    assert chain.capture(*late) == OK
+    assert chain.custody(ITEMS[item]).custodian == "wholesaler"
+    assert chain.declare(*late) == OK
+    assert goods(chain) == before
+
+
+def test_an_earlier_use_of_a_tote_takes_nothing_from_its_holder(chain: SupplyHarness) -> None:
+    lies = "M packing pallet a, M unpacking pallet 2, M unpacking pallet c, M shipping pallet P"
+    text = f"M shipping c 2 H, {lies}, H receiving pallet, H packing pallet c 2"
+    shipping, filling, *thefts, receipt, refill = begin(chain, text)
+    assert chain.capture(*shipping) == chain.capture(*refill) == OK
+    assert chain.capture(*filling).code == "supply.not_custodian"
+    assert chain.capture(*receipt) == chain.capture(*filling) == OK
+    before = goods(chain)
+    for each in thefts:
+        chain.capture(*each)
+        assert goods(chain) == before
+
+
 def test_a_case_that_was_opened_before_its_pallet_left_stays_behind(chain: SupplyHarness) -> None:
     text = "M packing pallet case, M shipping a W, M shipping pallet H, H receiving case"
     *honest, theft = begin(chain, text)

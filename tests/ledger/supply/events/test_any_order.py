@@ -1,0 +1,218 @@
+"""Honest events of serialized goods give the same result in any order of arrival (ADR 0076).
+
+Three packs and three totes go back and forth among three members, so that most events concern the
+same goods. A history is a list of lines such as "M shipping K H", in the order of their times.
+"""
+
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from ledger.schema.goods import EVENT, SupplyCapture
+from ledger.supply.queries.trace import trace
+from tests.ledger.supply.harness import TAG, SupplyHarness, pack
+from tests.support.campaign import budget
+
+MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
+PACKS, TOTES = "abc", "KLP"
+ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES}}
+
+
+class World:
+    """Moves goods at random, and reports every step in `lines`."""
+
+    def __init__(self, random: Random, length: int) -> None:
+        self.lines: list[str] = []
+        self._random = random
+        self._holder = dict.fromkeys(PACKS, "M")
+        self._tote: dict[str, str] = {}
+        self._seller: dict[str, str] = {}
+        self._retired: set[str] = set()
+        for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
+            self._pack(item, tote)
+        steps = [self._ship, self._pack, self._empty, self._dispense, self._sell]
+        for _ in range(4 * length):
+            item = random.choice("aabcKKLP")
+            if len(self.lines) >= length:
+                break
+            if item in self._seller:
+                self._take_return(item)
+            elif item in self._holder and not set(PACKS).isdisjoint(self._within(item)):
+                (step,) = random.choices(steps, (8, 3, 2, 2, 1))
+                (self._dispense if item in self._retired else step)(item)
+
+    def _children(self, tote: str) -> list[str]:
+        return [item for item, around in self._tote.items() if around == tote]
+
+    def _within(self, item: str) -> list[str]:
+        return [item, *(it for child in self._children(item) for it in self._within(child))]
+
+    def _report(self, item: str, step: str, rest: str = "") -> None:
+        """Reports a step of `item`, after unpacking it from the outermost tote inward."""
+        if item in self._tote:
+            self._report(self._tote.pop(item), "unpacking", item)
+        if step:
+            self.lines.append(f"{self._holder[item]} {step} {item} {rest}".strip())
+
+    def _ship(self, item: str) -> None:
+        receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
+        mark = " returned" if self._random.random() < 0.2 else ""
+        self._report(item, "shipping", f"{mark} {receiver}".strip())
+        self._holder.update(dict.fromkeys(self._within(item), receiver))
+        scanned = self._children(item) if self._random.random() < 0.3 else []
+        self.lines.append(f"{receiver} receiving {' '.join(scanned) or item}{mark}")
+        if scanned:  # The receiver scans only the contents, and throws the tote away.
+            self._retired.add(item)
+            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+
+    def _pack(self, item: str, tote: str = "") -> None:
+        tote, member = tote or self._random.choice(TOTES), self._holder[item]
+        is_sold = any(tote in self._within(each) for each in self._seller)
+        is_at_hand = self._holder.get(tote, member) == member and not is_sold
+        if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
+            self._holder[tote] = member
+            self._report(item, "")
+            self._report(tote, "packing", item)
+            self._tote[item] = tote
+
+    def _empty(self, item: str) -> None:
+        if item in TOTES:
+            self._report(item, "unpacking")
+            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+
+    def _dispense(self, item: str) -> None:
+        if item in PACKS and self._holder[item] == "H":
+            self._report(item, "dispensing")
+            self._retired.add(item)
+            if self._random.random() < 0.5:
+                self._report(item, "receiving", "returned")
+            else:
+                del self._holder[item]
+
+    def _sell(self, item: str) -> None:
+        self._report(item, "shipping", "outside")
+        self._seller[item] = self._holder[item]
+        for each in self._within(item):
+            del self._holder[each]
+
+    def _take_return(self, item: str) -> None:
+        self._holder.update(dict.fromkeys(self._within(item), self._seller.pop(item)))
+        self._report(item, "receiving", "returned")
+
+
+class Gateways:
+    """Captures the events of a history on a new ledger, and retries those that have to wait."""
+
+    def __init__(self, lines: list[str]) -> None:
+        self._chain = SupplyHarness()
+        assert self._chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
+        self._lines = lines
+        self._start_ms = self._chain.timestamp_ms - len(lines)
+        self._events = [self._event(index) for index in range(len(lines))]
+        self._waiting: list[int] = []
+
+    def _event(self, index: int) -> SupplyCapture:
+        _, step, *words = self._lines[index].split()
+        named = [ITEMS[each] for each in words if each in ITEMS]
+        fields: dict[str, Any] = {
+            "event_time_ms": self._start_ms + index,
+            "receiver": MEMBERS.get(words[-1]),
+            "disposition": "returned" if "returned" in words else None,
+            "tag": TAG if step == "dispensing" else None,
+        }
+        if not step.endswith("packing"):
+            return self._chain.event("object", "OBSERVE", step, named, **fields)
+        action: Any = "ADD" if step == "packing" else "DELETE"
+        return self._chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
+
+    def deliver(self, order: list[int]) -> None:
+        """Hands over the events in `order`, and then lets the grace period run out."""
+        for index in order:
+            self._waiting = sorted([*self._waiting, index])
+            if self._capture(index):
+                self._retry()
+        while self._waiting:
+            assert self._capture(self._waiting[0], may_wait=False), (self._lines, order)
+            self._retry()
+
+    def _retry(self) -> None:
+        while [each for each in list(self._waiting) if self._capture(each)]:
+            pass
+
+    def _capture(self, index: int, *, may_wait: bool = True) -> bool:
+        if any(self._uses(it) & self._uses(index) for it in self._waiting if it < index):
+            return False  # A gateway keeps its member's uses of an item in order.
+        event = replace(self._events[index], may_wait=may_wait)
+        is_accepted = self._chain.capture(MEMBERS[self._lines[index][0]], event).ok
+        if is_accepted:
+            self._waiting.remove(index)
+        return is_accepted
+
+    def _uses(self, index: int) -> set[tuple[str, str]]:
+        member, step, *words = self._lines[index].split()
+        is_use = step not in {"receiving", "unpacking"}
+        return {(member, each) for each in words if each in ITEMS and is_use}
+
+    def result(self, name: str) -> tuple[Any, tuple[str, ...]]:
+        """Returns a pack's custody and the moves in its trace, and separately its container."""
+        state, by_id = self._chain.state, {each.event: each for each in self._events}
+        actions = {it.transaction: by_id.get(it.event) for _, it in EVENT.scan(state)}
+        traced = trace(state, pack(name), lambda transaction, _: actions[transaction])
+        assert traced is not None
+        events = [each.event for each in traced.legs[0].steps]
+        moves = [it.event_time_ms - self._start_ms for it in events if it.action == "OBSERVE"]
+        found = self._chain.custody(pack(name))
+        return (found.custodian, found.shipment, found.status, moves), found.containers[:1]
+
+
+def check(lines: list[str], order: list[int]) -> None:
+    in_order, shuffled = Gateways(lines), Gateways(lines)
+    in_order.deliver(sorted(order))
+    shuffled.deliver(order)
+    for name in PACKS:
+        (expected, tote), (found, found_tote) = in_order.result(name), shuffled.result(name)
+        assert found == expected, (name, lines, order)
+        # No event reports that a tote was thrown away, so a pack may still be listed in one.
+        assert not tote or found_tote == tote, (name, lines, order)
+
+
+@budget(8)
+@given(seed=st.integers(0, 2**32), length=st.sampled_from((15, 25)))
+def test_generated_histories_in_any_order(seed: int, length: int) -> None:
+    random = Random(seed)
+    lines = World(random, length).lines
+    check(lines, random.sample(range(len(lines)), len(lines)))
+
+
+HISTORIES = {
+    "a tote is refilled before its first packing arrives": """
+        4 M packing K a, 5 M shipping K H, 3 H receiving K, 0 M shipping b H, 1 H receiving b,
+        2 H packing K b""",
+    "a return overtakes its sale and an emptying": """
+        0 M packing K a, 4 M packing K b, 5 M unpacking K a, 6 M shipping a outside,
+        2 M unpacking K, 3 M receiving a returned, 1 M packing K b""",
+    "a sale is matched with a later delivery": """
+        4 M shipping a W, 5 W receiving a, 1 W shipping a outside, 3 W receiving a returned,
+        6 W packing P a, 2 W unpacking P a, 7 W shipping a M, 8 M receiving a, 0 M shipping a W,
+        9 W receiving a""",
+    "a pack makes its second trip in a tote": """
+        0 M shipping b W, 6 W receiving b, 2 W shipping b M, 3 M receiving b, 4 M packing P b,
+        5 M shipping P W, 1 W receiving b""",
+    "a refill looks like a repeat": """
+        0 M packing K b, 1 M packing L K, 3 M unpacking L K, 4 M unpacking K, 2 M packing K b""",
+    "a pack comes back without its tote": """
+        0 M packing K a, 1 M shipping K W, 4 W receiving K, 9 W unpacking K a, 6 W shipping a H,
+        8 H receiving a, 3 M shipping c W, 5 W receiving c, 7 H shipping a returned M,
+        2 M receiving a returned, 10 W packing K c""",
+}
+"""Each line starts with its place in the order of arrival."""
+
+
+@pytest.mark.parametrize("name", HISTORIES)
+def test_rare_orders(name: str) -> None:
+    rows = [each.split(maxsplit=1) for each in HISTORIES[name].split(",")]
+    check([line for _, line in rows], sorted(range(len(rows)), key=lambda it: int(rows[it][0])))
