@@ -25,7 +25,7 @@ from ledger.supply.events.relocating import (
     place_of,
     relocate,
 )
-from ledger.supply.events.settling import course_of
+from ledger.supply.events.settling import course_of, settle_missing
 from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import names_in
 from ledger.supply.products import check_prefix
@@ -60,9 +60,9 @@ class Late:
             return  # An outsider's file never corrects another member's goods.
         is_whole = action.parent is not None and self._parent is None
         items = dict.fromkeys([action.parent or ""] if is_whole else names_in(action.items))
-        for item in self._context.named():
-            if self._is_late(item) or self._has_later_receipts(item):
-                self._touch(item)
+        if not action.vouched:
+            settle_missing(self._context)
+        self._find_unsettled()
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
@@ -79,13 +79,37 @@ class Late:
         _, containers = self._timeline.locate(item, self._context.at_ms)
         self._context.unsettled.update(dict.fromkeys((*reversed(containers), item)))
 
-    def _has_later_receipts(self, item: str) -> bool:
-        """Returns True if the event moves a container whose contents were received after it."""
+    def _find_unsettled(self) -> None:
+        """Touches the items for which the event may be the link to a later one."""
+        context, action = self._context, self._context.action
+        is_emptying = self._effect == "unpack" and not (action.items or action.quantities)
+        for item in context.named():
+            is_moved = self._effect in {"ship", "pack"} and item != self._parent
+            if self._is_late(item) or (is_moved and self._later_receivers(item)):
+                self._touch(item)
+            if is_emptying or (self._effect == "ship" and item in context.unsettled):
+                self._touch_contents(item, NESTED_LEVELS_MAX)
+
+    def _touch_contents(self, container: str, levels: int) -> None:
+        """Touches the contents of a container if some have gone farther than the container."""
+        receivers = self._later_receivers(container) if levels else []
+        if not receivers:
+            return
+        context = self._context
+        holder = context.action.receiver or self._member
+        if self._later(container) or not self._has(container):
+            holder = holder_of(context, custody(context, container))
+        if any(each != holder for each in receivers):
+            for item in self._timeline.contents(container, context.at_ms) or ():
+                self._touch(item)
+                self._touch_contents(item, levels - 1)
+
+    def _later_receivers(self, item: str) -> list[str]:
+        """Returns the members that received contents of a container after the event."""
         context, entry = self._context, self._context.state.read(ITEM.key(item), ITEM)
-        is_moved = self._effect in {"ship", "pack"} and item != self._parent
-        if entry is None or entry.status != "active" or not (entry.contains and is_moved):
-            return False
-        return any(each.at_ms > context.at_ms for each in context.container(item).receipts)
+        is_container = entry is not None and entry.status == "active" and entry.contains
+        receipts = context.container(item).receipts if is_container else ()
+        return [each.member for each in receipts if each.at_ms > context.at_ms]
 
     def load(self, number: int) -> None:
         """Prepares the reversal of the late event `number`."""
@@ -297,6 +321,9 @@ class Late:
         context = self._context
         if context.action.may_wait and self._would_override(item):
             raise overtaken()
+        if context.borrowed and custody(context, item).custodian != self._member:
+            # Having had a container gives no right to what others have packed into it since.
+            raise Rejected("supply.not_custodian", "items")
         if (
             self._effect not in {"ship", "pack"}
             or is_export(context.action)

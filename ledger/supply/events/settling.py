@@ -1,15 +1,17 @@
 """Moves the items that a late event has touched to where their histories end (ADR 0076).
 
-This runs after the event is stored, so it treats the event like any other in the history. It reads
-the moves in the order of their times, which makes the result independent of their arrival.
+`settle` runs after the event is stored, so it treats the event like any other in the history. It
+reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
+from functools import cache
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from ledger.schema.goods import ITEM, SETTLED, SHIPMENT, Packed, Receipt, SettledEntry
 from ledger.schema.identity import ORGANIZATION
+from ledger.supply.custody import item_of
 from ledger.supply.dispensings import add_late_contents
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched
@@ -65,20 +67,37 @@ def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
     context.timeline.refresh()
     for item in context.unsettled:
-        found, later = custody(context, item), context.timeline.after(item, context.at_ms)
-        is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
-        if is_closed or found.entry.status != "active":
-            continue
-        target = _destination(context, item)
-        if target is not None:
-            was = SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
+        if was := _settle(context, item):
             SETTLED.put(context.state, context.number, item, entry=was)
-            move_to(context, item, target, shipment=None if was.packed else was.shipment)
         if packed := context.known(item).packed:
+            later = context.timeline.after(item, context.at_ms)
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.borrowed and context.rule.effect == "pack" and not context.action.declares_error:
         add_late_contents(context, context.borrowed)
+
+
+def settle_missing(context: EventContext) -> None:
+    """Settles the event's items that another member has in stock, before the event is judged. An
+    event of their container may have completed their courses without naming them."""
+    outer = cache(lambda container: custody(context, container).outer)
+    for item in context.named():
+        entry = item_of(context.state, item)
+        if entry is not None and entry.packed is not None:
+            entry = outer(entry.packed.container)
+        if entry is not None and entry.shipment is None and entry.custodian != context.organization:
+            _settle(context, item)
+
+
+def _settle(context: EventContext, item: str) -> SettledEntry | None:
+    """Moves an item to the end of its course. Returns where it was, or None if it stays."""
+    found, later = custody(context, item), context.timeline.after(item, context.at_ms)
+    is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
+    target = None if is_closed or found.entry.status != "active" else _destination(context, item)
+    if target is None:
+        return None
+    move_to(context, item, target, shipment=None if found.containers else found.shipment)
+    return SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
 
 
 def _destination(context: EventContext, item: str) -> Place | None:
@@ -99,7 +118,9 @@ def _destination(context: EventContext, item: str) -> Place | None:
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     receipts = context.container(item).receipts if last.effect == "ship" else ()
     has_arrived = any(it.member == last.holder and it.at_ms > last.at_ms for it in receipts)
-    if last == course.start and not has_arrived:
+    # A container was assumed to arrive with its last pack, but a late event has added more.
+    is_refuted = context.container(item).children and context.timeline.openings(item, last.at_ms)
+    if last == course.start and not (has_arrived or is_refuted):
         return None
     if last.effect == "ship" and not has_arrived:
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)

@@ -33,7 +33,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import rule_of
-from ledger.supply.histories import numbers_between
+from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
@@ -219,10 +219,12 @@ class _Tracer:
         ends = [sorted((each.start.number, each.end.number)) for each in stays]
         first = max([after + 1, *(each[0] for each in ends)])
         last = min([_FOREVER, *(each[1] for each in ends)])
-        recent = (EVENT.get(decoded(self.state), each) for each in history.events)
-        is_reordered = bool(stays) and any(each is not None and each.late for each in recent)
+        numbers = latest(decoded(self.state), subject, history, LOOK_BACK_MAX) if stays else ()
+        if any(it and it.late for it in (EVENT.get(decoded(self.state), each) for each in numbers)):
+            # This container's events arrived out of order, so only their times count.
+            stays = tuple(replace(it, start=it.start._replace(late=True)) for it in stays)
         for number, event in self._events(subject, history, first, last):
-            moment = _Moment(time_of(event), number, event.late or is_reordered)
+            moment = _moment(number, event)
             is_within = number > after and all(each.covers(moment) for each in stays)
             if is_within and self._belongs(subject, stays, number, event):
                 steps.setdefault(number, Step(number, subject, len(stays), event))
@@ -304,7 +306,8 @@ class _Tracer:
 
     def _was_emptied(self, container: str, history: History) -> bool:
         entry = CONTAINER.get(decoded(self.state), container)
-        remarks = (_remark(self.state, container, each) for each in history.events)
+        numbers = latest(decoded(self.state), container, history, LOOK_BACK_MAX)
+        remarks = (_remark(self.state, container, each) for each in numbers)
         return entry is not None and (entry.generation > 0 or "emptied" in remarks)
 
     def _events(

@@ -8,11 +8,12 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, reject
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.schema.goods import EVENT, SupplyCapture
+from ledger.schema.goods import CONTAINER, EVENT, SupplyCapture
+from ledger.state import decoded
 from ledger.supply.queries.trace import trace
 from tests.ledger.supply.harness import TAG, SupplyHarness, pack
 from tests.support.campaign import budget
@@ -30,6 +31,7 @@ class World:
         self._random = random
         self._holder = dict.fromkeys(PACKS, "M")
         self._tote: dict[str, str] = {}
+        self._packer: dict[str, str] = {}
         self._seller: dict[str, str] = {}
         self._retired: set[str] = set()
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
@@ -77,10 +79,16 @@ class World:
             self._holder[tote] = member
             self._report(item, "")
             self._report(tote, "packing", item)
-            self._tote[item] = tote
+            self._tote[item], self._packer[item] = tote, member
 
     def _empty(self, item: str) -> None:
         if item in TOTES:
+            member = self._holder[item]
+            for child in self._children(item):
+                # Some event has to name these arrivals (docs/supply.md#late-events).
+                is_back = any(it.startswith(f"{member} shipping {child}") for it in self.lines)
+                if self._packer[child] != member and (is_back or child in TOTES):
+                    self._report(child, "")
             self._report(item, "unpacking")
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
 
@@ -147,10 +155,19 @@ class Gateways:
         if any(self._uses(it) & self._uses(index) for it in self._waiting if it < index):
             return False  # A gateway keeps its member's uses of an item in order.
         event = replace(self._events[index], may_wait=may_wait)
-        is_accepted = self._chain.capture(MEMBERS[self._lines[index][0]], event).ok
-        if is_accepted:
+        result = self._chain.capture(MEMBERS[self._lines[index][0]], event)
+        if result.ok:
             self._waiting.remove(index)
-        return is_accepted
+        elif result.code == "supply.overtaken" and not may_wait and self._takes_scanned(index):
+            reject()  # The protection against backdating comes first (docs/supply.md#late-events).
+        return result.ok
+
+    def _takes_scanned(self, index: int) -> bool:
+        """Returns True for the unpacking of a tote whose supposed contents were scanned later."""
+        _, step, *words = self._lines[index].split()
+        state = decoded(self._chain.state)
+        tote = CONTAINER.get(state, ITEMS[words[-1]]) if step == "unpacking" else None
+        return tote is not None and tote.scanned_ms > self._start_ms + index
 
     def _uses(self, index: int) -> set[tuple[str, str]]:
         member, step, *words = self._lines[index].split()
@@ -189,6 +206,23 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "an emptying is the last link to a receipt": """
+        3 M packing P a, 4 M shipping P W, 1 W receiving a, 5 W packing L a, 6 W shipping L M,
+        7 M receiving L, 8 M unpacking L, 0 M shipping a W, 2 W receiving a""",
+    "a customer's return looks like an undelivered tote": """
+        0 M packing K a, 4 M packing K b, 1 M shipping K W, 7 W receiving a b, 5 W shipping a M,
+        3 M receiving a, 6 M shipping a outside, 2 M receiving a returned""",
+    "a tote's shipping is the last link to a further trip": """
+        1 M shipping c W, 2 W receiving c, 5 W shipping c M, 6 M receiving c, 7 M packing L c,
+        8 M shipping L W, 3 W receiving c, 4 W shipping c M, 0 M receiving c""",
+    "an emptying is the last link to a shipping": """
+        1 M packing K b, 2 M shipping K H, 3 H receiving K, 5 H unpacking K b, 4 H packing L b,
+        6 H shipping L M, 7 M receiving L, 8 M unpacking L, 0 M shipping b H, 9 H receiving b""",
+    "a tote's earlier trip on a pallet arrives after its refill": """
+        5 M packing K a, 1 M packing P K, 9 M shipping P H, 10 H receiving P, 11 H unpacking P K,
+        12 H shipping K M, 3 M receiving K, 6 M unpacking K, 0 M packing K c, 14 M packing L K,
+        7 M unpacking L K, 13 M packing L K, 8 M unpacking L K, 15 M shipping K W,
+        16 W receiving K, 17 W shipping K outside""",
     "a tote is refilled before its first packing arrives": """
         4 M packing K a, 5 M shipping K H, 3 H receiving K, 0 M shipping b H, 1 H receiving b,
         2 H packing K b""",

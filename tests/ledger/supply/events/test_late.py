@@ -228,6 +228,13 @@ def test_an_earlier_use_of_a_tote_takes_nothing_from_its_holder(chain: SupplyHar
         assert goods(chain) == before
 
 
+def test_a_sender_cannot_unpack_what_the_receiver_packed(chain: SupplyHarness) -> None:
+    text = "M shipping c H, M unpacking case c, M shipping case H, H packing case c"
+    first, theft, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (first, *rest))
+    assert chain.capture(*theft).code == "supply.not_custodian"
+
+
 def test_a_case_that_was_opened_before_its_pallet_left_stays_behind(chain: SupplyHarness) -> None:
     text = "M packing pallet case, M shipping a W, M shipping pallet H, H receiving case"
     *honest, theft = begin(chain, text)
