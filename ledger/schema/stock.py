@@ -105,9 +105,11 @@ class Debt(Record, frozen=True):
 
 
 class DebtsEntry(Record, frozen=True):
-    """The debts in one lot (`ledger.supply.debts`), which has had some since `since_ms`."""
+    """The debts in one lot (`ledger.supply.debts`), which has had some since `since_ms`. The
+    debtors may really have had the goods before the event time `due_ms`."""
 
     since_ms: Milliseconds
+    due_ms: Milliseconds
     debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_MAX)]
 
 

@@ -46,6 +46,10 @@ def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
     return Balance(stock, ward, drawn, at_ms, counted_ms)
 
 
+def balance_at(card: CardEntry, at_ms: int) -> Balance:
+    return balance_of(card.opening, [each for each in card.lines if each.at_ms <= at_ms])
+
+
 def with_line(card: CardEntry, new: CardLine) -> CardEntry:
     """Returns `card` with the movements of `new`, added to any that have the same time."""
     lines = {each.at_ms: each for each in card.lines}
@@ -91,7 +95,7 @@ def past_stock(card: CardEntry, at_ms: int) -> int:
         return -1
     # A later receipt may have drawn on an earlier delivery, because its own was still missing.
     received = sum([max(each.change, each.implied) for each in later])
-    return balance_of(card.opening, card.lines[: -len(later)]).stock + received
+    return balance_at(card, at_ms).stock + received
 
 
 def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
@@ -137,6 +141,9 @@ def post(
     unverified = card.unverified + surplus
     kept = kept_by(state, moves, member, lot) if unverified else 0
     whole = 0 if entry.amount is None else millionths(entry.amount)
+    if had >= 0 and balance_at(card, at_ms).stock <= whole:
+        # Each line can be one more round trip whose return is still missing.
+        whole = min(whole * len(card.lines), LOT_MILLIONTHS_MAX)
     if surplus > 0 and max(min(unverified, kept), unverified - kept) > whole:
         raise Rejected("supply.unverified", "quantities")
     if kept > LOT_MILLIONTHS_MAX:

@@ -2,8 +2,9 @@
 
 A late shipping can take goods that later events have used up, because they came back in between.
 Until that return is reported, the sender is in *debt*, and what it shipped is *unbacked*. Unbacked
-goods can move between members or be written off, but no one can use or export them, unless a late
-dispensing explains a count's loss. They are the last to leave each location. All quantities are in
+goods can move between members or be written off, but no one can use or export them. Only events
+that happened before the sender ran short can take them to a ward or an outside customer, because
+the round trip may have led there. They are the last to leave each location. All quantities are in
 millionths of the lot's unit.
 """
 
@@ -18,6 +19,7 @@ from ledger.supply.cards import card_of, kept_by
 from ledger.supply.holdings import Moves, parts_of
 
 _UNUSED: Final = ("active", "decommissioned", "destroyed")
+_RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
 
 
 def unbacked(state: EntryReader, lot: str, location: str) -> int:
@@ -28,13 +30,18 @@ def unbacked(state: EntryReader, lot: str, location: str) -> int:
 
 class Debts:
     """Updates the debts in one lot for moves that have been saved. `changes` has the amount that
-    each location gained or lost."""
+    each location gained or lost in an event that happened at `at_ms`."""
 
-    def __init__(self, state: Overlay, lot: str, changes: Mapping[str, int], now_ms: int) -> None:
+    def __init__(
+        self, state: Overlay, lot: str, changes: Mapping[str, int], at_ms: int, now_ms: int
+    ) -> None:
         self._state = state
         self._lot = lot
         self._changes = changes
-        self._before = DEBTS.get(state, lot) or DebtsEntry(now_ms, ())
+        self._before = DEBTS.get(state, lot) or DebtsEntry(now_ms, 0, ())
+        self._at_ms = at_ms
+        self._now_ms = now_ms
+        self._due_ms = self._before.due_ms
         self._debts = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
 
     def settle(self, borrower: str | None) -> None:
@@ -49,7 +56,7 @@ class Debts:
         if len(debts) > DEBTS_MAX:
             raise _unverified()
         if debts != self._before.debts:
-            entry = DebtsEntry(self._before.since_ms, debts)
+            entry = DebtsEntry(self._before.since_ms, self._due_ms, debts)
             DEBTS.put(self._state, self._lot, entry=entry if debts else None)
 
     def _follow(self, source: str) -> None:
@@ -57,8 +64,7 @@ class Debts:
         here = [key for key in self._debts if key[1] == source]
         left, _ = Moves().after(self._state, self._lot, source)
         excess = min(self._total(here) - left, -self._changes[source])
-        # What a count has missed may turn out to be on a ward, and must be able to come back.
-        allowed = (*_UNUSED, "dispensed") if parts_of(source)[2] == "decommissioned" else _UNUSED
+        allowed = _RETURNABLE if self._at_ms < self._due_ms else _UNUSED
         # A count can move goods from one final status to another, so try the harmless ones first.
         for target in sorted(self._changes, key=lambda it: parts_of(it)[2] not in _UNUSED):
             for (debtor, _), part in self._take(here, min(excess, self._changes[target])):
@@ -68,9 +74,11 @@ class Debts:
                 excess -= part
         # Goods that cancel a member's unverified surplus arrive without raising its stock.
         sender, receiver, _ = parts_of(source)
-        if receiver is not None:
+        if source != sender:
             for (debtor, _), part in self._take(here, excess):
-                self._debts[debtor, receiver if receiver in self._changes else sender] += part
+                self._debts[
+                    debtor, receiver if receiver and receiver in self._changes else sender
+                ] += part
 
     def _balance(self, member: str, *, may_borrow: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""
@@ -87,6 +95,7 @@ class Debts:
             if card.barred or not (may_borrow and ways):
                 raise _unverified()
             self._debts[member, ways[0]] += short
+            self._due_ms = max(self._due_ms, min(card.lines[-1].at_ms, self._now_ms))
         # A debtor pays with the unbacked goods that it gets, so that a circle of debts cancels out.
         self._debts -= Counter({key: self._debts[key] for key in held if key[0] == member})
         for key in [key for key in self._debts if key[0] == member]:
@@ -110,9 +119,9 @@ class Debts:
 
 
 def _owner(location: str) -> str | None:
-    """Returns the member that has the goods at `location`, or None if they are in transit."""
-    member, receiver, _ = parts_of(location)
-    return member if receiver is None else None
+    """Returns the member that has the goods at `location`, or None if it has passed them on."""
+    member, receiver, status = parts_of(location)
+    return member if receiver is None and status != "exported" else None
 
 
 def _unverified() -> Rejected:

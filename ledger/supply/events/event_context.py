@@ -500,7 +500,7 @@ class EventContext:
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes.setdefault(lot, {})[location] = count
         for lot, gains in changes.items():
-            Debts(self.state, lot, gains, self.now_ms).settle(borrowers.get(lot))
+            Debts(self.state, lot, gains, self.at_ms, self.now_ms).settle(borrowers.get(lot))
         self._note_named_doses()
         self.moves = Moves()
 

@@ -14,7 +14,7 @@ from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
 from ledger.schema.stock import UNNAMED, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.cards import balance_of
+from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
 from ledger.supply.doses import NO_DOSES, doses_of
 from ledger.supply.events.event_context import EventContext
@@ -96,8 +96,7 @@ class Restock:
         if status != "dispensed":
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms
-        earlier = [each for each in card.lines if each.at_ms <= at_ms]
-        wanted = min(wanted, there - balance_of(card.opening, earlier).drawn)
+        wanted = min(wanted, there - balance_at(card, at_ms).drawn)
         opened: list[str] = []
         for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
             found = custody_of(context.state, item)

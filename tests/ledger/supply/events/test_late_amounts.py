@@ -1,21 +1,24 @@
 """Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
 from itertools import permutations
+from random import Random
 from typing import Any
 
 import pytest
 
 from chain.block import OK
 from ledger.schema.goods import SupplyCapture
+from ledger.state import decoded
+from ledger.supply.holdings import Moves
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
 from node.api.routes.stock_list import stock_list
 from tests.ledger.harness import DictState
-from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.bags import CASES, CONTAINERS, LOOSE, MEMBERS, PALLETS, Bags, history
+from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 
-MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
-ITEMS = {**{it: pack(it) for it in "abcd"}, "case": "urn:case"}
+ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
 Story = list[tuple[str, SupplyCapture]]
 
 
@@ -34,12 +37,17 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
             "receiver": MEMBERS.get(words[-1]),
             "disposition": "returned" if "returned" in words else None,
             "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
+            "vouched": "intake" in words,
             "may_wait": True,
         }
         if step == "stock_taking":
             fields["disposition"] = "completeness_verified"
-        if step == "packing":
-            event = chain.event("aggregation", "ADD", step, [], parent=named[0], **fields)
+        if step.endswith("packing"):
+            action: Any = "ADD" if step == "packing" else "DELETE"
+            event = chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
+        elif step == "compounding":
+            made = groups([f"urn:infusion:{index}"])
+            event = chain.event("transformation", None, "commissioning", outputs=made, **fields)
         else:
             event = chain.event("object", "OBSERVE", step, named, **fields)
         story.append((MEMBERS[who], event))
@@ -55,6 +63,42 @@ def usable(chain: SupplyHarness, who: str) -> float:
 def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:
     found = alerts(chain.state, who, chain.timestamp_ms, 99).alerts
     return [it for each in found if each.kind == "shipment.unbacked" for it in each.details]
+
+
+def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags) -> list[str]:
+    """Captures events in `order`, with a gateway's retries. Returns how the ledger is wrong."""
+    story, waiting = begin(chain, ", ".join(lines)), dict[int, str]()
+    for arrival in order:
+        queue = [arrival]
+        while queue:
+            at = queue.pop(0)
+            waiting[at] = (result := chain.capture(*story[at])).code
+            if result.ok:
+                del waiting[at]
+                queue = sorted(waiting)
+    found = [f"{code}: {lines[at]}" for at, code in sorted(waiting.items())]
+    for who, member in MEMBERS.items():
+        for place, locations in (
+            (who, [member]),
+            (f">{who}", [f"{it}>{member}" for it in MEMBERS.values()]),
+            (f"{who} outside", [f"{member}!exported"]),
+            ("lost", [f"{member}!decommissioned"]),
+        ):
+            count = sum(Moves().after(decoded(chain.state), lot(), it)[0] for it in locations)
+            if count != real.total(place) * 10**6:
+                found.append(f"stock: {place} has {count / 10**6}, not {real.total(place)}")
+    return found + [f"debt: {it}" for it in debtors(chain)]
+
+
+@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
+def test_a_shuffled_history_gives_the_true_stock(
+    chain: SupplyHarness, kinds: tuple[str, ...], seed: int
+) -> None:
+    rng = Random(seed)
+    lines, real = history(rng, kinds, 14)
+    order = rng.sample(range(len(lines)), len(lines))
+    assert not faults(chain, lines, order, real), (lines, order)
 
 
 @pytest.mark.parametrize(
