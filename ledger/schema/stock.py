@@ -6,13 +6,14 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Milliseconds, Unsigned
-from ledger.schema.supply_fields import Amount, LotName
+from ledger.schema.supply_fields import Amount, Item, LotName
 from ledger.schema.table import MeteredTable, Table, terminated, text
 
 CARD_LINES_MAX: Final = 128
 DEBTS_MAX: Final = 64
 DOSE_LINES_MAX: Final = 64
 DRAWS_MAX: Final = 32
+FILLINGS_MAX: Final = 32
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
 
@@ -50,8 +51,9 @@ class NoticeEntry(Record, frozen=True):
 class CardLine(Record, frozen=True):
     """What happened to a member's amount of a lot at one event time, in millionths of its unit.
 
-    `change` is the change in stock, of which `implied` arrived without a receiving event.
-    `counted` is the stock that a count found.
+    `change` is the change in stock, and `packed` the change in the part that is in containers.
+    Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
+    the stock that a count found.
     """
 
     at_ms: Milliseconds
@@ -60,6 +62,8 @@ class CardLine(Record, frozen=True):
     administered: int = 0
     implied: Unsigned = 0
     counted: Unsigned | None = None
+    packed: int = 0
+    carried: Unsigned = 0
 
 
 class Balance(Record, frozen=True):
@@ -73,6 +77,16 @@ class Balance(Record, frozen=True):
     counted_ms: Milliseconds | None
 
 
+class Draw(Record, frozen=True):
+    """`count` millionths that the ledger took out of `container`, or else out of `shipment`,
+    because an event at `at_ms` needed them."""
+
+    at_ms: Milliseconds
+    count: Unsigned
+    container: Item | None
+    shipment: Unsigned = 0
+
+
 class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
@@ -83,6 +97,7 @@ class CardEntry(Record, frozen=True):
     lost: Unsigned
     unverified: Unsigned
     barred: Unsigned = 0
+    draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 
 class BlockedEntry(Record, frozen=True):
@@ -113,18 +128,26 @@ class DebtsEntry(Record, frozen=True):
     debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_MAX)]
 
 
-class Draw(Record, frozen=True):
-    """An amount that the ledger took out of a container, because an event at `at_ms` needed it."""
+class DrawnEntry(Record, frozen=True):
+    """The latest lots that were drawn from a container, or from one inside it."""
+
+    lots: Annotated[tuple[LotName, ...], Meta(max_length=DRAWS_MAX)]
+
+
+class Filling(Record, frozen=True):
+    """`member` reported packing `wanted` millionths of a lot, which is negative for an unpacking
+    and None for an emptying. As far as the ledger knows, the contents changed by `change`."""
 
     at_ms: Milliseconds
-    lot: LotName
-    amount: Amount
+    member: _Location
+    wanted: int | None
+    change: int = 0
 
 
-class DrawsEntry(Record, frozen=True):
-    """A member's latest draws from one container."""
+class FillingsEntry(Record, frozen=True):
+    """The latest fillings of one container with one lot, in event time order."""
 
-    draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)]
+    lines: Annotated[tuple[Filling, ...], Meta(max_length=FILLINGS_MAX)]
 
 
 class DoseLine(Record, frozen=True):
@@ -178,10 +201,15 @@ CORRECTED: Final = Table(
 """The lots of each member that other members have changed with late events."""
 DEBTS: Final = MeteredTable("debts/", DebtsEntry, text("class"), lambda it: len(it.debts))
 """What members have shipped of each lot in late events, and have yet to get back."""
-DRAWS: Final = MeteredTable(
-    "draws/", DrawsEntry, terminated("member") + text("container"), lambda it: len(it.draws) // 4
+DRAWN: Final = Table("drawn/", DrawnEntry, text("container"))
+"""The lots whose stock cards may have draws on each container."""
+FILLINGS: Final = MeteredTable(
+    "fillings/",
+    FillingsEntry,
+    terminated("container") + text("class"),
+    lambda it: len(it.lines) // 4,
 )
-"""The implied unpackings of amounts, which a late event can show to be wrong."""
+"""The amounts of each lot that went in and out of each container."""
 UNNAMED: Final = MeteredTable(
     "unnamed/", UnnamedEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
 )

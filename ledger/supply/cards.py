@@ -18,7 +18,7 @@ from ledger.schema.stock import CARD, CARD_LINES_MAX, Balance, CardEntry, CardLi
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.holdings import NOWHERE, Moves, ended
+from ledger.supply.holdings import NOWHERE, Moves, ended, free_at
 
 _BLANK: Final = CardEntry(Balance(0, 0, 0, 0, None), (), 0, 0)
 _KEPT: Final[tuple[Status, ...]] = (
@@ -61,20 +61,27 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.administered + new.administered,
         old.implied + new.implied,
         old.counted if new.counted is None else new.counted,
+        old.packed + new.packed,
+        old.carried + new.carried,
     )
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
 
 
-def with_receipt(card: CardEntry, at_ms: int, count: int) -> CardEntry:
+def with_receipt(card: CardEntry, at_ms: int, count: int, *, is_packed: bool) -> CardEntry:
     """Returns `card` with up to `count` of the receipts that other events implied moved to `at_ms`,
     the time at which the goods really arrived."""
     lines, moved = [], 0
     # An earlier event may have drawn on this delivery because its own was still missing.
     for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
-        part = min(line.implied, count - moved)
-        lines.append(replace(line, change=line.change - part, implied=line.implied - part))
+        part = min(line.carried if is_packed else line.implied, count - moved)
+        if is_packed:
+            rest = replace(line, carried=line.carried - part, packed=line.packed - part)
+        else:
+            rest = replace(line, implied=line.implied - part)
+        lines.append(replace(rest, change=line.change - part))
         moved += part
-    return with_line(replace(card, lines=tuple(lines)), CardLine(at_ms, moved))
+    receipt = CardLine(at_ms, moved, packed=moved if is_packed else 0)
+    return with_line(replace(card, lines=tuple(lines)), receipt)
 
 
 def doubtful_loss(state: Overlay, member: str, lot: str, at_ms: int) -> int:
@@ -94,8 +101,34 @@ def past_stock(card: CardEntry, at_ms: int) -> int:
     if not later or at_ms <= card.opening.at_ms:
         return -1
     # A later receipt may have drawn on an earlier delivery, because its own was still missing.
-    received = sum([max(each.change, each.implied) for each in later])
+    received = sum([max(each.change, each.implied + each.carried) for each in later])
     return balance_at(card, at_ms).stock + received
+
+
+def credit(state: EntryReader, member: str, lot: str, card: CardEntry, at_ms: int) -> int:
+    """Returns how much more a late event could have taken at `at_ms`. The result is negative if it
+    has taken too much, or is not late."""
+    had = past_stock(card, at_ms)
+    if at_ms > card.opening.at_ms and any(it.change > 0 for it in card.lines if it.at_ms > at_ms):
+        # A later return may have taken what an earlier one, which is still waiting, needs.
+        places = (ended(member, "dispensed"), ended(member, "exported"))
+        had += sum([Moves().after(state, lot, place)[0] for place in places])
+    return had
+
+
+def spare_since(state: EntryReader, member: str, lot: str, at_ms: int) -> int:
+    """Returns how much unpacked stock a member has not needed at any time since `at_ms`."""
+    card, (count, loose) = card_of(state, member, lot), Moves().after(state, lot, member)
+    if at_ms <= card.opening.at_ms:
+        return 0
+    later = [each for each in card.lines if each.at_ms > at_ms]
+    balance, packed = balance_at(card, at_ms), count - loose - sum([it.packed for it in later])
+    spare, lost = balance.stock - packed, 0
+    for line in later if spare > 0 else ():
+        balance, packed = balance_of(balance, [line]), packed + line.packed
+        lost = lost if line.counted is None else card.lost  # The count wrote off what was spare.
+        spare = min(spare, balance.stock - packed + lost)
+    return min(spare, free_at(state, lot, member) + lost - card.unverified - card.barred)
 
 
 def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
@@ -125,7 +158,8 @@ def post(
     gain = balance.stock - count
     if loose < 0 and balance.stock >= 0 and (spare := doubtful_loss(state, member, lot, at_ms)):
         gain = max(gain, min(-loose, spare))
-    if loose < 0 and had >= count - loose:
+    was, was_loose = Moves().after(state, lot, member)
+    if loose < 0 and had >= max((count - loose) - (was - was_loose), 0):
         gain = max(gain, -loose)
     if gain > 0:
         found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
@@ -149,8 +183,9 @@ def post(
     if kept > LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
+    draws = tuple([each for each in card.draws if each.at_ms > opening.at_ms])
     card = CardEntry(
-        opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified, card.barred
+        opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified, card.barred, draws
     )
     _check_range(card)
     CARD.put(state, member, lot, entry=card)
@@ -161,5 +196,6 @@ def _check_range(card: CardEntry) -> None:
     sums = [card.lost, card.opening.stock, card.opening.ward, card.opening.drawn]
     for line in card.lines:
         sums += (line.change, line.dispensed, line.administered, line.implied)
+        sums += (line.packed, line.carried)
     if max(map(abs, sums)) > 4 * LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")

@@ -22,10 +22,12 @@ _UNUSED: Final = ("active", "decommissioned", "destroyed")
 _RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
 
 
-def unbacked(state: EntryReader, lot: str, location: str) -> int:
-    """Returns how much of a lot at `location` is unbacked."""
+def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = None) -> int:
+    """Returns how much of a lot at `location` is unbacked, or already was at event time `at_ms`."""
     entry = DEBTS.get(state, lot)
-    return sum([it.count for it in entry.debts if it.location == location]) if entry else 0
+    if entry is None or (at_ms is not None and at_ms < entry.due_ms):
+        return 0
+    return sum([it.count for it in entry.debts if it.location == location])
 
 
 class Debts:
@@ -50,7 +52,7 @@ class Debts:
         for location, change in self._changes.items():
             if change < 0 and self._debts:
                 self._follow(location)
-        for member in dict.fromkeys(filter(None, map(_owner, self._changes))):
+        for member in dict.fromkeys(filter(None, (borrower, *map(_owner, self._changes)))):
             self._balance(member, may_borrow=member == borrower)
         debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
         if len(debts) > DEBTS_MAX:
@@ -91,7 +93,9 @@ class Debts:
         short = card.unverified + card.barred - own - self._total(owed)
         self._take(owed, -short)
         if short > 0:
-            ways = [it for it, gain in self._changes.items() if gain >= short and not _owner(it)]
+            ways = [
+                it for it, gain in self._changes.items() if gain >= short and _owner(it) != member
+            ]
             if card.barred or not (may_borrow and ways):
                 raise _unverified()
             self._debts[member, ways[0]] += short

@@ -69,6 +69,12 @@ def loose_at(state: EntryReader, item_class: str, location: str) -> int:
     return sums.count - sums.packed
 
 
+def free_at(state: EntryReader, item_class: str, location: str) -> int:
+    """Returns the part of `loose_at` that is not on hold."""
+    sums = _sums(HOLDING.get(state, item_class, location))
+    return sums.count - sums.packed - sums.held
+
+
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
     """Returns the quantities of a lot that `member` has, is sending or is to receive. For a product
     with very many lots, it returns a sample, which starts with the member's own stock."""

@@ -29,6 +29,7 @@ from ledger.supply.events import (
     claims,
     commissioning,
     counting,
+    draws,
     finishing,
     implied,
     observing,
@@ -205,6 +206,7 @@ def apply_event(context: EventContext) -> int | None:
             apply_verdict(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
+    draws.put_back_spare(context)
     finishing.index_stated(context)
     return None
 

@@ -87,6 +87,7 @@ class EventContext:
         "borrowed",
         "cards",
         "corrected",
+        "drawing",
         "excursion",
         "foreign_prefixes",
         "guard",
@@ -111,7 +112,7 @@ class EventContext:
         "verdict",
     )
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - each attribute has a docstring
         self, request: Request, organization: str, action: SupplyCapture, rule: Rule, number: int
     ) -> None:
         self.request = request
@@ -147,6 +148,8 @@ class EventContext:
         """The stock cards that have changed and are not saved yet, by (member, lot)."""
         self.overdrawn: dict[str, None] = {}
         """The lots that the event has moved, and of which the member has an unverified amount."""
+        self.drawing: dict[tuple[str, str], None] = {}
+        """The (member, lot) of each card that has draws, and whose past the event has changed."""
         self.is_held = False
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
@@ -440,6 +443,17 @@ class EventContext:
     def card(self, member: str, lot: str) -> CardEntry:
         return self.cards.get((member, lot)) or cards.card_of(self.state, member, lot)
 
+    def note(self, member: str, lot: str, line: CardLine) -> None:
+        """Adds a line to a stock card."""
+        self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
+
+    def goods(self, lot: str, count: int) -> Tally:
+        """Returns a tally with `count` millionths of a lot."""
+        entry, goods = lot_of(self.state, lot), Tally()
+        assert entry is not None, "a stocked lot is missing from the state"
+        goods.amounts[lot], goods.units[lot] = count, entry.unit or ""
+        return goods
+
     def lack(self, quantity: ClassQuantity) -> int:
         """Returns how many millionths the unpacked stock is short of a `quantity` that the event
         takes. Goods that are on a ward, or that a later count has written off, are not short."""
@@ -460,7 +474,10 @@ class EventContext:
         if status == "active":
             is_reported = self.rule.who in {"manufacturer", "receiver", "sender"}
             is_implied = not (is_reported or self.action.declares_error)
-            return CardLine(at_ms, count, implied=max(count, 0) if is_implied else 0)
+            line = CardLine(at_ms, count, packed=count - loose)
+            if is_implied and count > 0:
+                return replace(line, implied=max(loose, 0), carried=max(count - loose, 0))
+            return line
         if status == "dispensed" and self.action.step != "retail_selling":
             return CardLine(at_ms, dispensed=count)
         return CardLine(at_ms, administered=loose if status == "administered" else 0)
@@ -470,20 +487,26 @@ class EventContext:
         more from a location than it has. `at_ms` dates them, instead of the event's time."""
         for (lot, location), change in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
-            if receiver is None and (change[0] or self.rule.effect in PACKING):
+            if receiver is None and (change[0] or status == "active"):
                 line = self._line(at_ms or self.action.event_time_ms, status, *change)
-                self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
+                self.note(member, lot, line)
         changes: dict[str, dict[str, int]] = {}
         borrowers: dict[str, str] = {}
         for (member, lot), card in self.cards.items():
             is_own = member == self.organization
             is_new = is_own and not self.action.declares_error
-            had = cards.past_stock(card, self.action.event_time_ms) if is_new else -1
+            had = (
+                cards.credit(self.state, member, lot, card, self.action.event_time_ms)
+                if is_new
+                else -1
+            )
             cards.post(self.state, self.moves, member, lot, card, self.at_ms, had)
             changes.setdefault(lot, {})[member] = 0
             if is_own and cards.card_of(self.state, member, lot).unverified:
                 self.overdrawn[lot] = None
-            if had >= 0 and self.rule.effect == "ship":
+            if card.draws and card.lines[-1].at_ms > self.action.event_time_ms:
+                self.drawing[member, lot] = None
+            if had >= 0:
                 borrowers[lot] = member
         self.cards.clear()
         fields = {

@@ -27,16 +27,17 @@ from ledger.schema.goods import (
     PackedItemsEntry,
     RemarkEntry,
 )
-from ledger.schema.stock import BLOCKED, DRAWS, DRAWS_MAX, Draw, DrawsEntry
+from ledger.schema.stock import BLOCKED, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
-from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.cards import with_receipt
+from ledger.supply.amounts import millionths
+from ledger.supply.cards import past_stock, with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
+from ledger.supply.events import draws, fillings
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
-from ledger.supply.events.packing import Packer, Unpacker
+from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.restocking import return_by_lot
@@ -45,6 +46,7 @@ from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
+from ledger.supply.quality.cold_chain import check_reporting_gap
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.quality.verdicts import quarantined_sources
@@ -75,9 +77,10 @@ def imply(context: EventContext) -> None:
                 raise Rejected("supply.quarantined", f"quantities[{index}].amount")
             context.skipped[quantity.item_class] = None
     action, effect = context.action, context.rule.effect
-    if effect in _TAKING or (effect == "unpack" and action.quantities):
+    if effect in _TAKING:
         for item in context.named():
-            _refill(context, item)
+            draws.refill(context, item)
+    draws.yield_to_unpacking(context)
     if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
     return_by_lot(context)
@@ -94,8 +97,6 @@ def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
 def cover_overdrafts(context: EventContext) -> None:
     """Unpacks what later events have used, if the event leaves those goods in a container."""
     rule = context.rule
-    if rule.effect == "pack" and context.action.items and not context.action.quantities:
-        return  # That would take a case off the pallet that is being built.
     context.rule, context.guard = rule._replace(effect="finish"), None
     for name in list(context.overdrawn):
         lot, card = lot_of(context.state, name), context.card(context.organization, name)
@@ -105,29 +106,6 @@ def cover_overdrafts(context: EventContext) -> None:
         context.cards[context.organization, name] = context.card(context.organization, name)
         context.settle()
     context.rule = rule
-
-
-def _refill(context: EventContext, item: str) -> None:
-    """Puts back what later events were assumed to have taken out of the container `item`."""
-    state, member = context.state, context.organization
-    entry = state.read(ITEM.key(item), ITEM)
-    known = DRAWS.get(state, member, item) if entry and entry.contains else None
-    if known is None or item in context.skipped:
-        return
-    found, later = custody(context, item), Tally()
-    for draw in known.draws:
-        if draw.at_ms > context.action.event_time_ms:
-            later.add_amount(draw.lot, draw.amount)
-    if later and _is_at_hand(context, found):
-        earlier = tuple([it for it in known.draws if it.at_ms <= context.action.event_time_ms])
-        DRAWS.put(state, member, item, entry=DrawsEntry(earlier) if earlier else None)
-        context.touch_containers([item])
-        packer = Packer(context, item)
-        packer.add_amounts(later)
-        packer.close()
-        for lot in later.amounts:
-            context.cards[member, lot] = context.card(member, lot)
-        context.settle()
 
 
 def _is_at_hand(context: EventContext, found: Custody) -> bool:
@@ -261,8 +239,10 @@ class _Steps:
         arrived.add(shipment.open, -1)
         for lot, count in arrived.amounts.items():
             card = context.card(context.organization, lot)
-            if any(each.implied for each in card.lines):
-                context.cards[context.organization, lot] = with_receipt(card, at_ms, count)
+            if any(each.carried for each in card.lines):
+                context.cards[context.organization, lot] = with_receipt(
+                    card, at_ms, count, is_packed=True
+                )
                 context.check_lots(len(context.cards))
 
     def _note(self, found: Custody, *, is_inside: bool) -> None:
@@ -494,29 +474,34 @@ class _Amounts:
         context, name = self._context, quantity.item_class
         for container in self._containers(quantity, place):
             inside = Tally(context.container(container).loose).amounts.get(name, 0)
-            amount = amount_of(max(min(inside, context.lack(quantity)), 0), quantity.amount.unit)
-            if amount is None:
+            count = min(inside, context.lack(quantity))
+            if count <= 0:
                 continue
-            context.touch_containers([container])
-            _Steps(context).fetch(custody(context, container))
-            unpacker, taken = Unpacker(context, container), Tally()
-            taken.add_amount(name, amount)
-            unpacker.take_amounts(taken)
+            found = custody(context, container)
+            context.touch_containers([container, *found.containers])
+            for each in (container, *found.containers):
+                check_reporting_gap(context, each)
+            at_ms = max(self._later_ms or 0, fillings.latest_ms(context, container, name))
+            draws.note_draw(context, name, Draw(at_ms, count, container))
+            if found.containers and not (found.shipment or custody(context, container).holds):
+                # The case stays on its pallet, in case the draw has to be put back.
+                fillings.change(context, container, name, Filling(at_ms, place, -count))
+                continue
+            _Steps(context).fetch(found)
+            unpacker = Unpacker(context, container)
+            unpacker.take_amounts(context.goods(name, count), at_ms)
             unpacker.close()
-            known = DRAWS.get(context.state, context.organization, container) or DrawsEntry(())
-            draws = (
-                *known.draws[1 - DRAWS_MAX :],
-                Draw(self._later_ms or context.at_ms, name, amount),
-            )
-            DRAWS.put(context.state, context.organization, container, entry=DrawsEntry(draws))
-            context.settle()
+            context.settle(at_ms)
 
     def _lack(self, quantity: ClassQuantity) -> int:
         """Returns the event's shortfall if it takes no unbacked goods."""
-        context = self._context
-        return context.lack(quantity) + unbacked(
-            context.state, quantity.item_class, context.organization
-        )
+        context, lot = self._context, quantity.item_class
+        at_ms = context.at_ms if context.action.may_wait else None
+        lack = context.lack(quantity) + unbacked(context.state, lot, context.organization, at_ms)
+        had = past_stock(context.card(context.organization, lot), context.action.event_time_ms)
+        if had >= 0 and context.rule.status != "administered":  # A later count hides a shortfall.
+            return max(lack, millionths(quantity.amount) - had)
+        return lack
 
     def _receive(self, quantity: ClassQuantity) -> bool:
         """Receives unpacked deliveries. Returns True if that brought in any unbacked goods."""
@@ -525,6 +510,9 @@ class _Amounts:
             return False
         arrivals = Arrivals(context, returning=False)
         taken = arrivals.take_implied(quantity, lack)
+        for number, count in arrivals.drawn(quantity.item_class).items():
+            draw = Draw(context.action.event_time_ms, count, None, number)
+            draws.note_draw(context, quantity.item_class, draw)
         self._shipments += len(arrivals.shipments())
         context.check_lots(self._shipments)
         arrivals.close()

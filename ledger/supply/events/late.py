@@ -16,6 +16,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import ITEM, REMARK, RemarkEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.fillings import empty_late
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     Place,
@@ -177,13 +178,12 @@ class Late:
         if is_foreign and self._effect == "unpack" and context.action.quantities:
             raise overtaken()  # Only the member's own word shows that it ever had this container.
         is_reused = any(it.is_filling or it in self._timeline.emptyings(parent) for it in later)
-        if is_reused and not is_listed and not context.container(parent).loose:
+        is_reused = is_reused or any(it.effect == "unpack" for it in later)
+        if is_reused and not is_listed:
             self._empty(parent)
         else:
             if not is_listed:
                 self._check_unseen(parent)
-                if any(each.is_filling for each in later):
-                    raise overtaken()  # New amounts cannot be told from the old ones.
             context.borrowed = parent
             self._remark(parent, RemarkEntry("borrowed"))
             if self._effect == "pack" and self._timeline.emptyings(parent):
@@ -201,6 +201,7 @@ class Late:
             self._touch(item)
             if not self._later(item):
                 self._take_back(item)
+        empty_late(context, parent)
         context.skipped[parent] = None
         context.write(parent, context.known(parent))
         self._remark(parent, RemarkEntry("emptied"))

@@ -27,6 +27,7 @@ from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import exposure_inside, gtin_of
+from ledger.supply.events import fillings
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import break_up
@@ -66,7 +67,7 @@ def take_out(context: EventContext) -> None:
     """Unpacks only the goods that the event lists from its parent container."""
     unpacker = Unpacker(context, parent_of(context))
     context.each(context.action.items, "items", unpacker.take)
-    unpacker.take_amounts(context.amounts(check_held=False))
+    unpacker.take_amounts(context.amounts(check_held=False), context.at_ms)
     unpacker.close()
 
 
@@ -188,7 +189,9 @@ class Packer:
 
     def add_amounts(self, loose: Tally) -> None:
         """Packs the unserialized amounts in `loose` into the container."""
-        self._context.moves.pack(loose, self._context.organization)
+        context = self._context
+        loose = fillings.enter(context, self._parent, loose, 1, context.at_ms)
+        context.moves.pack(loose, context.organization)
         contents = loose.contents()
         self._tally.add(contents)
         inside = Tally(self._container.loose)
@@ -268,7 +271,7 @@ class Unpacker:
             if excursion is not None:
                 place_excursion(context, item, excursion)
 
-    def take_amounts(self, loose: Tally) -> None:
+    def take_amounts(self, loose: Tally, at_ms: int) -> None:
         """Unpacks goods that have no serial numbers. They inherit a quality hold that the
         custodian's own event placed on the container. Any other hold causes a rejection, unless
         the event admits it."""
@@ -282,10 +285,7 @@ class Unpacker:
                 context.cards[context.organization, lot] = replace(card, barred=card.barred + count)
         elif context.action.quantities:
             self._check_loose()
-        for index, quantity in enumerate(context.action.quantities):
-            item_class = quantity.item_class
-            if inside.amounts.get(item_class, 0) < loose.amounts.get(item_class, 0):
-                raise Rejected("supply.not_enough", f"quantities[{index}].amount")
+        loose = fillings.enter(context, self._parent, loose, -1, at_ms)
         self._free(loose)
         contents = loose.contents()
         inside.add(contents, -1)
@@ -318,6 +318,7 @@ class Unpacker:
         context, container = self._context, self._container
         if container.loose:
             self._check_loose()
+        fillings.enter_emptying(context, self._parent)
         self._free(Tally(container.loose))
         emptied = EmptiedEntry(
             context.organization,

@@ -19,6 +19,7 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
+from ledger.schema.stock import CardLine, Draw
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
@@ -160,6 +161,8 @@ class Arrivals:
                 left -= restock.take_amount(item_class, left, quantity.amount.unit)
                 may_draw = may_draw and not restock.may_await_dispensing
             if left and may_draw:
+                left -= self._confirm_later(quantity, left)
+            if left and may_draw:
                 left -= self._draw(receiver, item_class, left)
             if left and not (may_draw and self._confirm(quantity, left)):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
@@ -173,6 +176,18 @@ class Arrivals:
             self._set_unconfirmed(quantity, self._unconfirmed(quantity) + found)
         return taken
 
+    def drawn(self, lot: str) -> dict[int, int]:
+        """Returns the unpacked amount of a lot that has arrived from each shipment."""
+        return {it: self._arrivals[it].loose.amounts[lot] for it in self.shipments()}
+
+    def _confirm_later(self, quantity: ClassQuantity, wanted: int) -> int:
+        """Confirms up to `wanted` of the arrivals that later events implied. Returns how much."""
+        context = self._context
+        lines = context.card(context.organization, quantity.item_class).lines
+        later = sum([it.implied for it in lines if it.at_ms > context.action.event_time_ms])
+        count = min(wanted, later, self._unconfirmed(quantity))
+        return count if count and self._confirm(quantity, count) else 0
+
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
         """Returns True if the ledger has already inferred the arrival of `count` millionths of a
         unit of the lot in `quantity`. The event is then noted as a late report of that arrival."""
@@ -181,7 +196,9 @@ class Arrivals:
             return False
         self._set_unconfirmed(quantity, left)
         context, key = self._context, (self._context.organization, quantity.item_class)
-        context.cards[key] = with_receipt(context.card(*key), context.action.event_time_ms, count)
+        context.cards[key] = with_receipt(
+            context.card(*key), context.action.event_time_ms, count, is_packed=False
+        )
         self._confirms = True
         return True
 
@@ -303,6 +320,32 @@ def _is_return(state: EntryReader, shipment: int) -> bool:
     return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
+def _reload(context: EventContext, number: int, loose: Tally) -> None:
+    """Adds `loose` to the unpacked amounts that are left in shipment `number`."""
+    receiver = read_shipment(context.state, number).receiver
+    for lot, count in loose.amounts.items():
+        there = SHIPMENT_LOOSE.get(context.state, receiver, lot, number)
+        total = count + (millionths(there.amount) if there else 0)
+        write_loose(context.state, number, lot, amount_of(total, loose.units[lot]))
+
+
+def return_implied(context: EventContext, lot: str, draw: Draw) -> None:
+    """Puts a draw back in its shipment, unless a receipt has confirmed that the goods arrived."""
+    state, shipment = context.state, read_shipment(context.state, draw.shipment)
+    member = shipment.receiver
+    if entry := UNCONFIRMED.get(state, member, lot):
+        count = min(draw.count, millionths(entry.amount))
+        left = amount_of(millionths(entry.amount) - count, entry.amount.unit)
+        UNCONFIRMED.put(state, member, lot, entry=LooseEntry(left) if left else None)
+        goods = context.goods(lot, count)
+        context.moves.move_loose(goods, member, in_transit(shipment.sender, member))
+        context.note(member, lot, CardLine(draw.at_ms, implied=-count))
+        _reload(context, draw.shipment, goods)
+        goods.add(shipment.open)
+        write_shipment(state, draw.shipment, replace(shipment, open=goods.contents()))
+    context.settle(draw.at_ms)
+
+
 def return_all(context: EventContext, number: int, receipt: int) -> None:
     """Reverses `receipt`, a receiving or voiding event: its goods go back in shipment `number`."""
     shipment, carried, count = read_shipment(context.state, number), Tally(), 0
@@ -331,15 +374,7 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.carry(carried, holder, way)
     context.moves.move_loose(loose, holder, way)
     _date_void(context, number)
-    for content in loose.contents():
-        assert content.amount is not None, "unpacked bulk goods must have an amount"
-        there = SHIPMENT_LOOSE.get(context.state, receiver, content.item_class, number)
-        still = Tally()
-        still.add_amount(content.item_class, content.amount)
-        if there is not None:
-            still.add_amount(content.item_class, there.amount)
-        amount = amount_of(still.amounts[content.item_class], content.amount.unit)
-        write_loose(context.state, number, content.item_class, amount)
+    _reload(context, number, loose)
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())
     is_open.add(loose.contents())

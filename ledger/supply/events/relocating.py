@@ -3,6 +3,7 @@
 Nothing here checks who may do that. `ledger.supply.events.late` and `.settling` decide.
 """
 
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from ledger.supply.holdings import in_transit, location_of
 from ledger.supply.quality.cold_chain import worst_of
 from ledger.supply.tallies import Tally
 
-_LOT_COST: Final = 16
+LOT_COST: Final = 16
 """The work of moving one lot (`ledger.supply.events.metering`)."""
 
 
@@ -85,7 +86,7 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
     entry, goods = context.known(item), Tally()
     context.tally(item, entry, goods)
     assert context.state.meter is not None, "only events move goods"
-    context.state.meter.spend(_LOT_COST * (len(goods.classes()) + 1))
+    context.state.meter.spend(LOT_COST * (len(goods.classes()) + 1))
     context.settle()
     if source.packed:
         around = custody(context, source.packed.container)
@@ -111,6 +112,36 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
         _raise_bounds(context, item)
 
 
+def repack(context: EventContext, item: str, member: str, lot: str, count: int) -> None:
+    """Moves `count` millionths of a lot from a member's unpacked stock into the container `item`,
+    wherever that is, or out of it if `count` is negative."""
+    if not count:
+        return
+    assert context.state.meter is not None, "only events move goods"
+    context.state.meter.spend(LOT_COST)
+    context.touch_containers([item])
+    place, is_blocked = place_of(context, item), False
+    goods, sign = context.goods(lot, abs(count)), 1 if count > 0 else -1
+    for name in (item, *custody(context, item).containers):
+        it = context.container(name)
+        changed = partial(_changed, context, change=goods.contents(), sign=sign)
+        it = replace(
+            it,
+            contents=changed(it.contents),
+            loose=changed(it.loose) if name == item else it.loose,
+            blocked=changed(it.blocked) if is_blocked else it.blocked,
+            opened=context.number if count < 0 else it.opened,
+        )
+        context.save_container(name, it)
+        is_blocked = is_blocked or bool(context.known(name).holds)
+    if is_blocked and _location(context, place) == place.custodian:
+        count_blocked(context.state, place.custodian, goods.contents(), sign)
+    _count(context, Place(member), goods, -sign)
+    _count(context, place, goods, sign, items=0)
+    context.moves.pack(goods, member, sign)
+    context.moves.carry(context.goods(lot, count), member, _location(context, place))
+
+
 def _raise_bounds(context: EventContext, item: str) -> None:
     """Raises the nesting depth and worst exposure of the containers around `item`, as needed."""
     while packed := (entry := context.known(item)).packed:
@@ -127,11 +158,12 @@ def _raise_bounds(context: EventContext, item: str) -> None:
 
 def note_corrections(context: EventContext) -> None:
     """Records which lots of other members the event has changed, so that they get an alert.
-    Rejects the event if it has taken goods out of a member's quarantined stock."""
+    Rejects the event if it has taken goods out of its own member's quarantined stock."""
     for member, goods in context.corrected.items():
         for lot, change in (*goods.pieces.items(), *goods.amounts.items()):
             if (
                 change < 0
+                and member == context.organization
                 and class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
             ):
                 raise overtaken()
@@ -150,20 +182,23 @@ def _location(context: EventContext, place: Place) -> str:
     return in_transit(place.custodian, read_shipment(context.state, place.shipment).receiver)
 
 
-def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None:
+def _changed(
+    context: EventContext, contents: tuple[Content, ...], change: tuple[Content, ...], sign: int
+) -> tuple[Content, ...]:
+    tally = Tally(contents)
+    tally.add(change, sign)
+    context.check_lots(len(tally.classes()))
+    if min([0, *tally.pieces.values(), *tally.amounts.values()]) < 0:
+        raise overtaken()
+    if max([0, *tally.amounts.values()]) > LOT_MILLIONTHS_MAX:
+        raise overtaken()
+    return tally.contents()
+
+
+def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: int = 1) -> None:
     """Adds `goods` to the shipment or export at `place`, or subtracts them if `sign` is -1."""
     state, moved = context.state, goods.contents()
-
-    def changed(contents: tuple[Content, ...], change: tuple[Content, ...]) -> tuple[Content, ...]:
-        tally = Tally(contents)
-        tally.add(change, sign)
-        context.check_lots(len(tally.classes()))
-        if min([0, *tally.pieces.values(), *tally.amounts.values()]) < 0:
-            raise overtaken()
-        if max([0, *tally.amounts.values()]) > LOT_MILLIONTHS_MAX:
-            raise overtaken()
-        return tally.contents()
-
+    changed = partial(_changed, context, sign=sign)
     # Goods that the event's own member has sent away are no longer part of its stock.
     if place.custodian != context.organization or not (place.shipment or place.export):
         context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)
@@ -171,7 +206,7 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int) -> None
         it = read_shipment(state, place.shipment)
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
-        write_shipment(state, place.shipment, replace(it, items=it.items + sign))
+        write_shipment(state, place.shipment, replace(it, items=it.items + sign * items))
     if place.export is not None:
         for each in moved:
             key = each.item_class, place.custodian, place.export

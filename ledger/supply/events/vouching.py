@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     ProductLabel,
     Vouch,
 )
+from ledger.schema.stock import FILLINGS
 from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, lot_of, product_of
@@ -145,6 +146,8 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
         member, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, status
     )
     EMPTIED.put(context.state, item, container.generation, entry=emptied)
+    for each in container.loose:
+        FILLINGS.put(context.state, item, each.item_class, entry=None)
     context.moves.pack(Tally(container.loose), ended(member, status), -1)
     context.save_container(item, container.emptied())
     context.write(item, entry)

@@ -11,9 +11,10 @@ MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharma
 CONTAINERS = ("case", "tote", "pallet")
 LOOSE = (
     *("shipping {n} {to}", "receiving {n}") * 3,
-    *("shipping {n} outside", "receiving {n} returned intake", "stock_taking {n}"),
+    *("shipping {n} outside", "receiving {n} returned intake"),
     *("dispensing {n}", "receiving {n} returned", "administering 1", "compounding 1"),
 )
+COUNTS = ("stock_taking {n}",)
 CASES = (
     *("packing {case} {n}", "unpacking {case} {n}", "unpacking {case}"),
     *("shipping {case} {to}", "receiving {case}"),
@@ -36,6 +37,13 @@ class Bags:
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
         return self.bags[place] + sum(map(self.total, inside))
+
+    def deliver(self) -> list[str]:
+        """Lets everything that is on its way arrive. Returns the events."""
+        lines = [
+            f"{who} receiving {it}" for who in MEMBERS for it in (self.bags[f">{who}"], *CONTAINERS)
+        ]
+        return list(filter(self.happen, lines))
 
     def happen(self, line: str) -> bool:
         """Applies an event, or returns False if it is physically impossible."""

@@ -265,7 +265,6 @@ def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, t
         ("M shipping c outside, M shipping c H, H receiving c", "supply.not_custodian"),
         ("W shipping c H, M shipping c H, H receiving c", "supply.not_custodian"),
         ("M unpacking case a, M shipping case H, H dispensing case", "supply.overtaken"),
-        ("M unpacking case, M packing case c", "supply.overtaken"),
         ("M packing case pallet, M packing pallet case", "supply.overtaken"),
     ],
 )
@@ -356,14 +355,14 @@ def test_a_correction_alerts_those_whose_goods_it_changes(
         ("W packing case 2, W shipping case outside", "wholesaler"),
     ],
 )
-def test_backdating_takes_nothing_out_of_quarantine(
+def test_backdating_takes_nothing_out_of_ones_own_quarantine(
     chain: SupplyHarness, text: str, member: str
 ) -> None:
     story = begin(chain, f"M shipping case c 2 W, W receiving case c 2, {text}")
     late = story.pop(2)
     assert all(chain.capture(*each).ok for each in story)
     assert chain.submit(f"{member}-admin", quarantine(lot())) == OK
-    assert chain.capture(*late).code == "supply.overtaken"
+    assert chain.capture(*late).code == ("supply.overtaken" if member == late[0] else "ok")
 
 
 def test_a_late_release_does_not_lift_a_later_hold(chain: SupplyHarness) -> None:

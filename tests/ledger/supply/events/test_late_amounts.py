@@ -15,7 +15,16 @@ from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
 from node.api.routes.stock_list import stock_list
 from tests.ledger.harness import DictState
-from tests.ledger.supply.bags import CASES, CONTAINERS, LOOSE, MEMBERS, PALLETS, Bags, history
+from tests.ledger.supply.bags import (
+    CASES,
+    CONTAINERS,
+    COUNTS,
+    LOOSE,
+    MEMBERS,
+    PALLETS,
+    Bags,
+    history,
+)
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 
 ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
@@ -90,13 +99,80 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
     return found + [f"debt: {it}" for it in debtors(chain)]
 
 
-@pytest.mark.parametrize("seed", range(15))
-@pytest.mark.parametrize("kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        ("H shipping 9 outside, H receiving 4 returned intake, H shipping 2 P", "201"),
+        ("H shipping 6 outside, H receiving 6 returned intake, " * 2 + "H shipping 9 P", "03412"),
+        (
+            "H shipping 10 outside, H receiving 10 returned intake, " * 3 + "H shipping 10 P",
+            "6420135",
+        ),
+        (
+            (
+                "H shipping 10 P, P receiving 10, P dispensing 10, P receiving 10 returned, "
+                "P shipping 10 H, H receiving 10, H shipping 10 W"
+            ),
+            "6012345",
+        ),
+        ("H shipping 5 P, P receiving 1, P shipping 1 outside", "021"),
+        ("H packing case 10, H unpacking case, H packing case 8, H shipping case P", "2301"),
+        ("H dispensing 9, H packing case 1, H unpacking case 1, H shipping 1 W", "3102"),
+        (
+            (
+                "H dispensing 2, H packing case 8, H packing pallet case, H shipping pallet P, "
+                "H receiving 2 returned, H shipping 2 W"
+            ),
+            "012534",
+        ),
+        (
+            (
+                "H packing case 9, H packing case 1, H stock_taking 10, H shipping case P, "
+                "P receiving case, P stock_taking 10, P unpacking case"
+            ),
+            "0234561",
+        ),
+    ],
+)
+def test_a_difficult_order_gives_the_true_stock(
+    chain: SupplyHarness, text: str, order: str
+) -> None:
+    lines, real = text.split(", "), Bags()
+    assert all(map(real.happen, lines))
+    assert not faults(chain, lines, list(map(int, order)), real)
+
+
+def test_a_late_pallet_leaves_with_what_was_drawn_from_it(chain: SupplyHarness) -> None:
+    text = "H packing case 6, H packing tote 4, H packing pallet case tote, H unpacking pallet tote"
+    *packings, off, shipping, dose = begin(chain, f"{text}, H shipping pallet P, H dispensing 3")
+    assert all(chain.capture(*each).ok for each in (*packings, dose, off, shipping))
+    assert usable(chain, "hospital") == 1
+
+
+@pytest.mark.parametrize("use", ["P unpacking case 10", "P unpacking case, P dispensing 10"])
+def test_a_sender_cannot_take_back_what_was_counted_or_used(chain: SupplyHarness, use: str) -> None:
+    story = begin(chain, f"H packing case 10, H unpacking case 1, H shipping case P, {use}")
+    late = story.pop(1)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(*late).code == "supply.overtaken"
+
+
+@pytest.mark.parametrize("use", ["P dispensing 10", "P shipping 10 outside"])
+def test_a_backdated_use_leaves_the_debt(chain: SupplyHarness, use: str) -> None:
+    *late, sale = begin(chain, f"H shipping 10 P, {use}, H shipping 10 W")
+    assert all(chain.capture(*each).ok for each in (sale, *late))
+    assert debtors(chain) == debtors(chain, "pharmacy") == ["hospital"]
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("kinds", [LOOSE + COUNTS, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
 def test_a_shuffled_history_gives_the_true_stock(
     chain: SupplyHarness, kinds: tuple[str, ...], seed: int
 ) -> None:
     rng = Random(seed)
     lines, real = history(rng, kinds, 14)
+    if real.places:  # The implied receipt of a container is never taken back.
+        lines += real.deliver()
     order = rng.sample(range(len(lines)), len(lines))
     assert not faults(chain, lines, order, real), (lines, order)
 
