@@ -814,10 +814,6 @@ PACKED_IN: Final = Table(
 container that has them."""
 INDEXED: Final = Table("indexed/", IndexedEntry, text("container"), LARGE_ENTRY_BYTES_MAX)
 """Where `packed-in/` lists each container."""
-PACKED_AMOUNT: Final = Table(
-    "bulk/", NumberEntry, terminated("container") + uint64("event") + text("class")
-)
-"""The amount of a lot directly in a container after each event that changed it, in millionths."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))

@@ -7,7 +7,7 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.types import Milliseconds, Unsigned
 from ledger.schema.supply_fields import Amount, Item, LotName
-from ledger.schema.table import MeteredTable, Table, terminated, text
+from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
 CARD_LINES_MAX: Final = 128
 DEBTS_MAX: Final = 64
@@ -150,6 +150,19 @@ class FillingsEntry(Record, frozen=True):
     lines: Annotated[tuple[Filling, ...], Meta(max_length=FILLINGS_MAX)]
 
 
+class PackedChange(Record, frozen=True):
+    """A change by `count` millionths in what a container held from `at_ms` on."""
+
+    at_ms: Milliseconds
+    count: int
+
+
+class PackedAmountEntry(Record, frozen=True):
+    """An event's own change to an amount in a container, and its corrections of later ones."""
+
+    changes: Annotated[tuple[PackedChange, ...], Meta(max_length=8 * FILLINGS_MAX)]
+
+
 class DoseLine(Record, frozen=True):
     """What a member reported about a serialized lot at one event time, in millionths of a pack.
 
@@ -210,6 +223,10 @@ FILLINGS: Final = MeteredTable(
     lambda it: len(it.lines) // 4,
 )
 """The amounts of each lot that went in and out of each container."""
+PACKED_AMOUNT: Final = Table(
+    "bulk/", PackedAmountEntry, terminated("container") + uint64("event") + text("class")
+)
+"""How each event changed the amount of a lot directly in a container, for shipment files."""
 UNNAMED: Final = MeteredTable(
     "unnamed/", UnnamedEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
 )

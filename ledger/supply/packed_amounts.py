@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     IndexedEntry,
     PackedInEntry,
 )
+from ledger.schema.stock import PACKED_AMOUNT, PackedAmountEntry, PackedChange
 from ledger.state import Meter, Overlay
 from ledger.supply.custody import container_of, item_of
 from ledger.supply.holdings import in_transit, location_of
@@ -56,6 +57,17 @@ def containers_at(state: Overlay, lot: str, place: str) -> Iterator[tuple[str, i
                 yield item, count
         if above is not None and not has_rows:  # Everything has left this old filling.
             PACKED_IN.put(state, lot, above, place, entry=None)
+
+
+def note_change(state: Overlay, item: str, number: int, lot: str, change: PackedChange) -> None:
+    """Records that event `number` changed the amount of a lot in the container `item`."""
+    known = PACKED_AMOUNT.get(state, item, number, lot) or PackedAmountEntry(())
+    counts = {each.at_ms: each.count for each in known.changes}
+    counts[change.at_ms] = counts.get(change.at_ms, 0) + change.count
+    changes = tuple([PackedChange(at_ms, count) for at_ms, count in counts.items() if count])
+    PACKED_AMOUNT.put(
+        state, item, number, lot, entry=PackedAmountEntry(changes) if changes else None
+    )
 
 
 def update_index(state: Overlay) -> None:

@@ -17,13 +17,11 @@ from ledger.schema.goods import (
     HOLDING,
     ITEM,
     LOT,
-    PACKED_AMOUNT,
     RECEIVERS_MAX,
     REMARK,
     ContainerEntry,
     History,
     ItemEntry,
-    NumberEntry,
     Receipt,
     RemarkEntry,
     SupplyCapture,
@@ -364,11 +362,6 @@ class EventContext:
         before = self.container(item)
         if container.generation != before.generation:
             keep_filling(self.state, item, before)
-        old, new = Tally(before.loose).amounts, Tally(container.loose).amounts
-        for lot in old | new:
-            if old.get(lot) != new.get(lot):
-                left = NumberEntry(new.get(lot, 0))
-                PACKED_AMOUNT.put(self.state, item, self.number, lot, entry=left)
         CONTAINER.put(self.state, item, entry=container)
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:

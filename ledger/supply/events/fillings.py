@@ -11,13 +11,22 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import EMPTIED, ITEM
-from ledger.schema.stock import DRAWN, FILLINGS, FILLINGS_MAX, CardLine, Filling, FillingsEntry
+from ledger.schema.stock import (
+    DRAWN,
+    FILLINGS,
+    FILLINGS_MAX,
+    CardLine,
+    Filling,
+    FillingsEntry,
+    PackedChange,
+)
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import past_stock
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import LOT_COST, overtaken, repack
 from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally
 
 _NONE: Final = FillingsEntry(())
@@ -105,14 +114,18 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     twin = next((it for it in earlier[-1:] if it.at_ms == new.at_ms), None)
     if twin and twin.member == new.member and twin.wanted and new.wanted:
         level -= earlier.pop().change  # A reversal has the time of its event, and cancels it.
-        new = replace(new, wanted=twin.wanted + new.wanted)
+        new = replace(twin, wanted=twin.wanted + new.wanted)
     for line in (new, *sorted(later, key=lambda it: it.at_ms)):
         moved = -level if line.wanted is None else max(line.wanted, -level)
         level += moved
         if max(level, abs(line.wanted or 0)) > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
-        if line is not new and moved != line.change:
-            _correct(context, container, lot, (new, line), line.change - moved)
+        if more := moved - line.change:
+            note_change(
+                context.state, container, context.number, lot, PackedChange(line.at_ms, more)
+            )
+        if more and line is not new:
+            _correct(context, container, lot, (new, line), -more)
         if line.wanted != 0:
             earlier.append(replace(line, change=moved))
     _date_trips(context, container, lot, level - inside, (new.at_ms, context.now_ms))

@@ -21,7 +21,7 @@ from ledger.schema.goods import (
     ProductLabel,
     Vouch,
 )
-from ledger.schema.stock import FILLINGS
+from ledger.schema.stock import FILLINGS, PackedChange
 from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, lot_of, product_of
@@ -29,6 +29,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
 from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import is_under
+from ledger.supply.packed_amounts import note_change
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import is_held_as_suspect, mark_suspect
 from ledger.supply.tallies import Tally
@@ -146,8 +147,9 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
         member, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, status
     )
     EMPTIED.put(context.state, item, container.generation, entry=emptied)
-    for each in container.loose:
-        FILLINGS.put(context.state, item, each.item_class, entry=None)
+    for lot, count in Tally(container.loose).amounts.items():
+        FILLINGS.put(context.state, item, lot, entry=None)
+        note_change(context.state, item, context.number, lot, PackedChange(context.at_ms, -count))
     context.moves.pack(Tally(container.loose), ended(member, status), -1)
     context.save_container(item, container.emptied())
     context.write(item, entry)

@@ -16,11 +16,11 @@ from ledger.schema.goods import (
     EVENT,
     ITEM,
     LOT,
-    PACKED_AMOUNT,
     EventEntry,
     History,
     SupplyCapture,
 )
+from ledger.schema.stock import PACKED_AMOUNT, PackedChange
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of
@@ -97,25 +97,27 @@ class Manifest:
                 events.append(number)
                 named = names_in(self.action(event).items)
                 items |= dict.fromkeys(each for each in named if self._is_in(each, container))
-        amounts = tuple(self._amounts(container, lambda it: it <= self._shipping)) if events else ()
+        amounts = (
+            tuple(self._amounts(container, lambda it, _: it <= self._shipping)) if events else ()
+        )
         return Load(container, tuple(sorted(items)), amounts, tuple(events))
 
-    def _amount_rows(self, container: str) -> Iterator[tuple[int, str, int]]:
-        """Yields the event number, lot and new amount for each change to a container's amounts."""
+    def _amount_rows(self, container: str) -> Iterator[tuple[int, str, PackedChange]]:
+        """Yields each change to a container's amounts, with its event number and lot."""
         prefix, end = PACKED_AMOUNT.prefix_for(container), len(PACKED_AMOUNT.key(container, 0, ""))
         for key, raw in self._state.scan(prefix):
             number = int.from_bytes(key[len(prefix) : end], "big")
-            yield number, key[end:].decode(), PACKED_AMOUNT.decode(raw).number
+            for change in PACKED_AMOUNT.decode(raw).changes:
+                yield number, key[end:].decode(), change
 
     def _amounts(
-        self, container: str, is_earlier: Callable[[int], bool]
+        self, container: str, is_earlier: Callable[[int, int], bool]
     ) -> Iterator[ClassQuantity]:
-        """Adds up the changes to a container's amounts whose event number `is_earlier`."""
-        counts, inside = Counter[str](), Counter[str]()
-        for number, name, count in self._amount_rows(container):
-            if is_earlier(number):
-                counts[name] += count - inside[name]
-            inside[name] = count
+        """Adds up the changes to a container's amounts whose event number and time `is_earlier`."""
+        counts = Counter[str]()
+        for number, name, change in self._amount_rows(container):
+            if is_earlier(number, change.at_ms):
+                counts[name] += change.count
         for name, count in sorted((+counts).items()):
             lot = LOT.get(self._state, name)
             if lot and (amount := amount_of(count, lot.unit or "")):
@@ -172,15 +174,17 @@ class CorrectedManifest(Manifest):
     def _load(self, container: str) -> Load:
         recorded, at_ms = super()._load(container), time_of(self.event(self._shipping))
         emptied = self._last_emptied(container)
-        changes = {number for number, _, _ in self._amount_rows(container) if number >= emptied}
+        rows = [(number, it.at_ms) for number, _, it in self._amount_rows(container)]
+        is_corrected = any(number > self._shipping and then < at_ms for number, then in rows)
+        changes = {number for number, _ in rows if number >= emptied}
         changes.update((self._shipping,), self._since(container, emptied))
         changes.update(*(self._since(each, self._shipping) for each in recorded.items))
-        if not any(self._is_misplaced(each, at_ms) for each in changes):
+        if not is_corrected and not any(self._is_misplaced(each, at_ms) for each in changes):
             return recorded
         self.is_reordered = True
 
-        def is_earlier(number: int) -> bool:
-            return (time_of(self.event(number)), number) <= (at_ms, self._shipping)
+        def is_earlier(number: int, then_ms: int) -> bool:
+            return (then_ms, number) <= (at_ms, self._shipping)
 
         try:
             items = Timeline(self._state).contents(container, at_ms)
@@ -189,7 +193,7 @@ class CorrectedManifest(Manifest):
         packings = [
             number
             for number in self._since(container, 0)
-            if is_effective(event := self.event(number)) and is_earlier(number)
+            if is_effective(event := self.event(number)) and is_earlier(number, time_of(event))
             if event.parent == container and rule_of(event).effect == "pack"
         ]
         if items is None or not packings:

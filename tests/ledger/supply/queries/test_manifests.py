@@ -6,7 +6,7 @@ from chain.block import Result
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.queries import items
-from ledger.supply.queries.manifests import Load, Manifest
+from ledger.supply.queries.manifests import CorrectedManifest, Load, Manifest
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import CASE
 
@@ -84,3 +84,14 @@ def test_lists_an_amount_that_was_taken_after_the_shipping(chain: Shipper) -> No
     chain.ship("manufacturer", "wholesaler", CASE)
     chain.ship("wholesaler", "pharmacy", quantities=units)
     assert chain.loads(5)[1].amounts == units
+
+
+def test_lists_an_amount_whose_packing_arrives_after_the_emptying(chain: Shipper) -> None:
+    units = quantities((lot("L2"), 7, 0, ""))
+    chain.commission("manufacturer", lot=None, quantities=units)
+    at_ms = chain.timestamp_ms - 1
+    chain.ship("manufacturer", "wholesaler", CASE)
+    chain.unpack("wholesaler", CASE)
+    chain.pack("manufacturer", CASE, quantities=units, event_time_ms=at_ms)
+    manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 4)
+    assert list(manifest.loads())[1].amounts == units
