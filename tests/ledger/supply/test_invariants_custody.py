@@ -263,6 +263,7 @@ class Custody(RuleBasedStateMachine):
             self.implied.repeated += [parent] * self.in_hand(who, parent)
             self.attempt(who, event, True, "repeat", {}, [])
             return
+        self.reuse(who, parent)
         allowed = (
             parent not in names
             and (self.unlabeled(parent) or self.in_hand(who, parent))
@@ -274,6 +275,15 @@ class Custody(RuleBasedStateMachine):
             if self.unlabeled(parent):
                 changes[parent] = ModelItem(who, None)
         self.attempt(who, event, allowed, "pack", changes, [*names, parent])
+
+    def reuse(self, who: str, box: str) -> None:
+        """Brings back a box that the member gave out. Its contents stay where they went."""
+        model = self.items.get(box) if box in BOXES else None
+        if model and model.custodian == who and model.status in {"dispensed", "administered"}:
+            for name in [name for name, each in self.items.items() if each.parent == box]:
+                self.items[name] = replace(model, lot=self.items[name].lot)
+                self.held.update([name] * (box in self.held))
+            self.items[box] = replace(model, status="active")
 
     def may_nest(self, name: str) -> bool:
         """A container keeps its greatest depth when items are picked, so swapping two adds up."""

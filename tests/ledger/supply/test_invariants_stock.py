@@ -1,5 +1,6 @@
 """Over random histories, the stock list equals a calculation from all events."""
 
+import os
 from collections import Counter
 from typing import Any
 
@@ -8,6 +9,7 @@ from ledger.schema.goods import HELD_SUSPECT
 from ledger.schema.supply_fields import LotFacts
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.stock_reference import IN_HAND, StockReference, check_blocked
+from tests.support import campaign
 from tests.support.randomness import rng
 
 MEMBERS = ("manufacturer", "wholesaler", "hospital")
@@ -96,7 +98,8 @@ def test_the_stock_list_equals_a_calculation_from_all_events() -> None:  # noqa:
         if number % 25 == 0:
             chain.pass_time(DAY_MS // 5)
             reference.compare(chain)
-    assert accepted.keys() == {*STEPS, "box"}
+    if campaign.SEED_VARIABLE not in os.environ:  # Another seed may miss a rare kind of event.
+        assert accepted.keys() == {*STEPS, "box"}
 
 
 def test_a_held_pack_is_counted_once_after_its_shipping_is_reversed() -> None:
