@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from ledger.schema.goods import EXPORT, IMPLIED, ITEM, SHIPMENT, EventEntry
+from ledger.schema.goods import EXPORT, IMPLIED, ITEM, REMARK, SHIPMENT, EventEntry
 from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
@@ -17,7 +17,7 @@ from ledger.supply.events.steps import RETURNED, is_export, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.queries.manifests import Manifest
+from ledger.supply.queries.manifests import Load, Manifest
 from ledger.supply.queries.trace import ActionAt
 from ledger.supply.usage import PIECE, by_unit
 
@@ -104,6 +104,11 @@ class EventMovements:
 
     def _received(self) -> Iterator[Movement]:
         event = self._event
+        if event.disposition == RETURNED:
+            top = self._manifest.top()
+            voided = replace(top, items=tuple(filter(self._is_undelivered, top.items)), amounts=())
+            for each in self._loaded("shipped", voided):
+                yield each._replace(quantity=-each.quantity)
         if event.shipment is not None:
             yield from self._shipment("arrived", event.shipment)
             return
@@ -157,10 +162,13 @@ class EventMovements:
 
     def _goods(self, kind: Kind) -> Iterator[Movement]:
         """Yields the goods that the event names, and what its containers held at the time."""
-        counts: Counter[tuple[str, str, bool]] = Counter()
         top = self._manifest.top()
         items = [it for it in top.items if ITEM.get(self._state, it) and not self._is_skipped(it)]
-        for load in self._manifest.loads(replace(top, items=tuple(items))):
+        return self._loaded(kind, replace(top, items=tuple(items)))
+
+    def _loaded(self, kind: Kind, top: Load) -> Iterator[Movement]:
+        counts: Counter[tuple[str, str, bool]] = Counter()
+        for load in self._manifest.loads(top):
             for item in load.items:
                 if (entry := ITEM.get(self._state, item)) and entry.lot:
                     counts[entry.lot, "", True] += PIECE
@@ -170,6 +178,10 @@ class EventMovements:
                     counts[each.item_class, each.amount.unit, False] += millionths(each.amount)
         for key, count in counts.items():
             yield Movement(self._at_ms, self._number, kind, *key, count)
+
+    def _is_undelivered(self, item: str) -> bool:
+        """Returns True if a return voided the item's shipping. Other skips leave a remark."""
+        return self._is_skipped(item) and not REMARK.get(self._state, self._number, item)
 
     def _is_skipped(self, name: str) -> bool:
         entry = IMPLIED.get(self._state, self._number, name)

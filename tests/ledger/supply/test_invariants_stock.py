@@ -41,6 +41,8 @@ def is_plain(
         return not is_foreign and (
             place is None or ("vouched" in fields and place[1] == "exported")
         )
+    if step == "void_shipping" and place is not None and place[0] != who:
+        return False  # A receiver's voiding is a report, which puts the goods on hold.
     if step in {"receiving", "void_shipping"}:
         return place != (who, IN_HAND)
     there = reference.amounts[(who, IN_HAND), goods]
@@ -145,3 +147,13 @@ def test_blocked_goods_are_counted_through_any_packing_and_shipping() -> None:  
                     check_blocked(chain)
                     chain.declare(who, event)
         check_blocked(chain)
+
+
+def test_a_delivery_that_comes_back_undelivered_is_not_use() -> None:
+    chain, box, packs = SupplyHarness(), "urn:box:1", [pack(name) for name in "abcd"]
+    assert chain.commission("manufacturer", *packs).ok
+    assert chain.pack("manufacturer", box, *packs[:2]).ok
+    assert chain.ship("manufacturer", "hospital", box, *packs[2:]).ok
+    for _ in range(2):
+        assert chain.receive("manufacturer", box, *packs[1:3], disposition="returned").ok
+        assert chain.recent("manufacturer").products[GTIN].used == {(lot(), ""): 1_000_000}
