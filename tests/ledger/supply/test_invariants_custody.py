@@ -260,7 +260,7 @@ class Custody(RuleBasedStateMachine):
         event = self.chain.event("aggregation", "ADD", "packing", names, parent=parent)
         names = self.imply(who, names, "pack", parent)
         if not names:
-            self.implied.repeated += [parent] * self.in_hand(who, parent)
+            self.implied.repeated.append(parent)
             self.attempt(who, event, True, "repeat", {}, [])
             return
         self.reuse(who, parent)
