@@ -384,7 +384,7 @@ class Late:
             # An emptying also dates a pack, but only a scan dates its container too.
             _, containers = self._timeline.locate(item, context.at_ms)
             seen_ms = min([seen_ms, *(context.container(it).scanned_ms for it in containers[:1])])
-        if seen_ms > context.at_ms and found.custodian != self._member:
+        if seen_ms > context.at_ms and not may_hold(context.state, found.outer, self._member):
             raise overtaken()
 
     def _remark(self, item: str, entry: RemarkEntry) -> None:

@@ -86,7 +86,9 @@ def settle_missing(context: EventContext) -> None:
         if entry is not None and entry.packed is not None:
             entry = outer(entry.packed.container)
         if entry is not None and entry.shipment is None and entry.custodian != context.organization:
-            _settle(context, item)
+            course = course_of(context, item)
+            if course is not None and course.end != course.start:
+                _settle(context, item)
 
 
 def _settle(context: EventContext, item: str) -> SettledEntry | None:
@@ -103,7 +105,7 @@ def _settle(context: EventContext, item: str) -> SettledEntry | None:
 def _destination(context: EventContext, item: str) -> Place | None:
     """Returns where an item belongs, or None if it can stay where it is."""
     course, found = course_of(context, item), custody(context, item)
-    if course is None:
+    if course is None or (not found.containers and _is_misdated(context, course.start)):
         return None
     last, containers = context.timeline.follow(course.end, context.now_ms)
     if containers:
@@ -118,8 +120,11 @@ def _destination(context: EventContext, item: str) -> Place | None:
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     receipts = context.container(item).receipts if last.effect == "ship" else ()
     has_arrived = any(it.member == last.holder and it.at_ms > last.at_ms for it in receipts)
-    # A container was assumed to arrive with its last pack, but a late event has added more.
-    is_refuted = context.container(item).children and context.timeline.openings(item, last.at_ms)
+    # A container was assumed to come back with its last pack, but had more, or had not left yet.
+    is_back = last.effect == "ship" and holder_of(context, found) != last.holder
+    is_refuted = is_back and (
+        context.container(item).children or not context.timeline.openings(item, last.at_ms)
+    )
     if last == course.start and not (has_arrived or is_refuted):
         return None
     if last.effect == "ship" and not has_arrived:
@@ -127,6 +132,13 @@ def _destination(context: EventContext, item: str) -> Place | None:
         return None if is_there else _in_transit(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
     return None if is_there else Place(last.holder)
+
+
+def _is_misdated(context: EventContext, move: Move) -> bool:
+    """Returns True for a packing that the ledger has undone for an emptying with an earlier time,
+    on the assumption that a clock was wrong."""
+    emptyings = context.timeline.emptyings(move.container) if move.container else []
+    return any(it.is_applied and it.number > move.number and it < move for it in emptyings)
 
 
 def _in_transit(context: EventContext, shipping: Move) -> Place | None:

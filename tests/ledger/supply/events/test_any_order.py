@@ -206,6 +206,9 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "a returned pack goes back into its tote": """
+        0 M packing K a, 3 M unpacking K a, 5 M shipping a outside, 2 M receiving a returned,
+        4 M packing K a, 1 M shipping K W, 6 W receiving K""",
     "an emptying is the last link to a receipt": """
         3 M packing P a, 4 M shipping P W, 1 W receiving a, 5 W packing L a, 6 W shipping L M,
         7 M receiving L, 8 M unpacking L, 0 M shipping a W, 2 W receiving a""",

@@ -235,6 +235,18 @@ def test_a_sender_cannot_unpack_what_the_receiver_packed(chain: SupplyHarness) -
     assert chain.capture(*theft).code == "supply.not_custodian"
 
 
+@pytest.mark.parametrize("opening", ["H unpacking pallet", "H dispensing a"])
+def test_goods_that_were_unpacked_with_a_slow_clock_stay(
+    chain: SupplyHarness, opening: str
+) -> None:
+    there = "M packing pallet case, M shipping pallet H"
+    back = "H shipping pallet M, M receiving pallet, M shipping case P"
+    early, *story, theft = begin(chain, f"{opening}, {there}, {back}")
+    story.insert(2, early)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(*theft).code == "supply.not_custodian"
+
+
 def test_a_case_that_was_opened_before_its_pallet_left_stays_behind(chain: SupplyHarness) -> None:
     text = "M packing pallet case, M shipping a W, M shipping pallet H, H receiving case"
     *honest, theft = begin(chain, text)
