@@ -132,6 +132,8 @@ class Timeline:
         if start is None:
             return None, []
         guesses = [it for it in self._guesses[item] if it.number > start.number]
+        if start.container is not None:  # It cannot have come out before it went in.
+            guesses = [it._replace(at_ms=max(it.at_ms, start.at_ms)) for it in guesses]
         ahead = sorted(it for it in (*moves, *guesses) if it > start)
         self._count_reads(len(ahead) // _STEPS_PER_READ)
         return start, ahead

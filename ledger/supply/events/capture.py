@@ -114,7 +114,10 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if action.disputes:
         observing.dispute(context)
     _record(context, reversed_event)
+    was_late = context.is_late
     settling.settle(context)
+    if context.is_late and not was_late:
+        _record(context, reversed_event)
     note_corrections(context)
 
 

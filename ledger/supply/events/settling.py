@@ -40,7 +40,9 @@ def course_of(context: EventContext, item: str) -> Course | None:
         before, containers = context.timeline.follow(end, move.at_ms)
         had = before is not None and before.holder == move.member
         is_possible = before is not None and (before.status == "active" or move.is_return)
-        if not (had and is_possible) and not _is_reflected(context, item, move):
+        # Only an event that arrived after an implied opening can show that it was a wrong guess.
+        stands = move.is_guess and containers and (before is None or before.number < move.number)
+        if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
             continue
         until_ms = move.at_ms
         is_at_hand = had and before is not None and before.effect != "ship"
@@ -69,6 +71,7 @@ def settle(context: EventContext) -> None:
     for item in context.unsettled:
         if was := _settle(context, item):
             SETTLED.put(context.state, context.number, item, entry=was)
+            context.is_late = True
         if packed := context.known(item).packed:
             later = context.timeline.after(item, context.at_ms)
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]

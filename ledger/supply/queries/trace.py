@@ -301,7 +301,7 @@ class _Tracer:
                 if is_unpacking and is_effective(event) and stay.covers(_moment(number, event)):
                     action = self.action_at(event.transaction, event.action_index)
                     if action is not None and not action.items and not action.quantities:
-                        return replace(stay, end=_moment(number, event), emptied=True)
+                        stay = replace(stay, end=_moment(number, event), emptied=True)
         return stay
 
     def _was_emptied(self, container: str, history: History) -> bool:

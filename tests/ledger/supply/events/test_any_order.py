@@ -33,6 +33,7 @@ class World:
         self._tote: dict[str, str] = {}
         self._packer: dict[str, str] = {}
         self._seller: dict[str, str] = {}
+        self._sold: set[str] = set()
         self._retired: set[str] = set()
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
@@ -73,8 +74,8 @@ class World:
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
-        is_sold = any(tote in self._within(each) for each in self._seller)
-        is_at_hand = self._holder.get(tote, member) == member and not is_sold
+        # A refill must not overtake the return of a sold tote (docs/supply.md#late-events).
+        is_at_hand = self._holder.get(tote, member) == member and tote not in self._sold
         if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
             self._holder[tote] = member
             self._report(item, "")
@@ -105,6 +106,7 @@ class World:
         self._report(item, "shipping", "outside")
         self._seller[item] = self._holder[item]
         for each in self._within(item):
+            self._sold.add(each)
             del self._holder[each]
 
     def _take_return(self, item: str) -> None:
