@@ -66,6 +66,14 @@ def is_effective(event: EventEntry) -> bool:
     return event.binding and event.error is None and not event.declares_error
 
 
+def _repeats(move: Move, number: int, event: EventEntry) -> bool:
+    """Returns True if `move` only repeated the event `number`, and so was reversed with it."""
+    if move.is_applied or not number < move.number < (event.error or 0):
+        return False
+    is_same = (move.member, move.effect) == (event.organization, rule_of(event).effect)
+    return is_same and move.at_ms >= time_of(event)
+
+
 class Timeline:
     """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries. With
     `before`, it ignores the event with that number and those that arrived after it."""
@@ -225,6 +233,10 @@ class Timeline:
             if len(numbers) == LOOK_BACK_MAX:
                 self._cut.add(item)
             moves = sorted(filter(None, (self._move(item, each) for each in numbers)))
+            for number in numbers:
+                event = EVENT.get(self._state, number)
+                if event is not None and event.error is not None:
+                    moves = [it for it in moves if not _repeats(it, number, event)]
             self._moves[item] = [each for each in moves if not each.is_guess]
             self._guesses[item] = [each for each in moves if each.is_guess]
         return self._moves[item]

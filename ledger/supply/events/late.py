@@ -342,7 +342,8 @@ class Late:
         """Returns True if applying the event now would undo a later event of the item."""
         context = self._context
         is_emptying = self._effect == "unpack" and not context.action.items
-        if self._timeline.locate(item, context.at_ms)[0] is None and not is_emptying:
+        last = self._timeline.locate(item, context.at_ms)[0] or self._origin(item)
+        if last is None and not is_emptying:
             return False  # Nothing happens to an item before it is made, so a clock is wrong.
         later = [it for it in self._later(item) if not (it.is_filling and self._effect == "pack")]
         found = custody(context, item)
