@@ -260,6 +260,8 @@ class _Tracer:
             (_moment(number, event), self._packed_by(subject, event))
             for number, event in self._events(subject, history, first, last)
             if is_effective(event) and not _stayed(self.state, subject, number, event)
+            # A late emptying ends only a stay in its own container, which `_ended` finds.
+            if event.parent in (None, subject) or not _is_late_emptying(self.state, number, event)
         ]
         changes = self._without_refuted(subject, changes)
         if any(moment.late for moment, _ in changes):
@@ -388,6 +390,10 @@ def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) 
 def _remark(state: StateReader, item: str, number: int) -> str | None:
     entry = REMARK.get(decoded(state), number, item)
     return None if entry is None else entry.kind
+
+
+def _is_late_emptying(state: StateReader, number: int, event: EventEntry) -> bool:
+    return event.late and _remark(state, event.parent or "", number) == "emptied"
 
 
 def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:

@@ -208,6 +208,9 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "a pack had changed totes before a late emptying": """
+        0 M packing K a, 1 M packing K b, 4 M unpacking K b, 5 M packing P b, 3 M unpacking K,
+        6 M shipping P H, 7 H receiving P, 2 M packing K a""",
     "a tote's first use arrives while it is on its way back": """
         2 M shipping a W, 3 W receiving a, 4 W packing P a, 5 W unpacking P, 6 W packing P a,
         7 W shipping P M, 9 M receiving P, 0 M packing P c, 1 M shipping P W, 8 W receiving P""",
