@@ -121,6 +121,7 @@ def is_repeat(context: EventContext) -> bool:
         not context.skipped
         or context.is_report
         or action.devices
+        or (context.rule.effect == "pack" and context.borrowed is not None)
         or ((context.rule.effect == "pack" or is_export(action)) and bool(context.passed))
         or context.rule.who == "dispenser"
         or context.rule.effect == "transform"

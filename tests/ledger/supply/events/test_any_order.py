@@ -208,6 +208,8 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "a late refill looks like a repeat": """
+        0 M packing K a, 3 M unpacking K, 2 M packing K a, 1 M packing L K""",
     "a pack had changed totes before a late emptying": """
         0 M packing K a, 1 M packing K b, 4 M unpacking K b, 5 M packing P b, 3 M unpacking K,
         6 M shipping P H, 7 H receiving P, 2 M packing K a""",
