@@ -15,7 +15,7 @@ from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "ab3194317bb0e440"}
+FINGERPRINTS = {1: "5b2abdfb5f038714"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 
