@@ -311,9 +311,11 @@ class _Steps:
                 is_here = is_active and receiver is None and not self._came_back(found)
                 repeats = is_late or is_here
             case "transform":
-                # A pharmacy draws from one vial for several preparations.
-                repeats = found.entry.status == "consumed" and _is_compounding(context)
-                repeats = repeats and abs(context.at_ms - found.entry.dated_ms) <= _OPEN_VIAL_MS
+                # One vial serves several preparations, and a factory's drum can last for months.
+                is_fresh = abs(context.at_ms - found.entry.dated_ms) <= _OPEN_VIAL_MS
+                may_be_refilled = action.may_wait and not found.entry.lot
+                is_open = found.entry.status == "consumed" and not may_be_refilled
+                repeats = is_open and (is_fresh or not _is_compounding(context))
             case _:
                 is_write_off = self._effect == "finish" and rule.held and not action.quantities
                 repeats = is_write_off and found.status == rule.status

@@ -49,7 +49,7 @@ def test_consumes_inputs_and_commissions_outputs(made: SupplyHarness) -> None:
     ]
     ((place, holder),) = queries.holders(made.state, lot(gtin=COLD), 9)
     assert (place, holder.pieces, holder.amount) == ("manufacturer", 1, out[0].amount)
-    assert mix(made, PACKS[0], into=pack("2", COLD)).code == "supply.final"
+    assert made.ship("manufacturer", "hospital", PACKS[0]).code == "supply.final"
 
 
 def test_inputs_must_be_fully_available(made: SupplyHarness) -> None:

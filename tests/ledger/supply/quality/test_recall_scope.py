@@ -211,6 +211,28 @@ def test_a_vial_is_shared_for_four_weeks_after_its_first_use(chain: SupplyHarnes
         assert chain.capture("hospital", mixing(chain, PACKS[2], f"{BAG}{days}")).code == code
 
 
+@pytest.mark.parametrize("is_filled", [False, True])
+@pytest.mark.parametrize("days", [(1, 2, 90), (90, 89, 1)])
+def test_a_manufacturer_draws_from_one_drum_for_months(
+    chain: SupplyHarness, days: tuple[int, ...], is_filled: bool
+) -> None:
+    drum, start_ms = "urn:example:drum:1" if is_filled else pack("drum"), chain.timestamp_ms
+    powder = quantities((lot(), 9, 0, "KGM"))
+    assert chain.commission("manufacturer", pack("drum"), quantities=powder).ok
+    if is_filled:
+        assert chain.pack("manufacturer", drum, quantities=powder).ok
+    sold_to(chain, "rival", drum)
+    chain.timestamp_ms += 90 * DAY_MS
+    for day in days:
+        batch = mixing(chain, drum, f"{BAG}{day}", event_time_ms=start_ms + day * DAY_MS)
+        assert chain.capture("rival", batch).ok
+    assert chain.capture("manufacturer", mixing(chain, drum, BAG)).code == "supply.final"
+    assert chain.submit(MAKER, recall(lot() if is_filled else drum)).ok
+    assert not chain.capture("rival", mixing(chain, drum, BAG)).ok
+    for day in days:
+        assert chain.ship("rival", "hospital", f"{BAG}{day}").code == "supply.recalled"
+
+
 @pytest.mark.parametrize("days", [-1, 0, 1])
 def test_another_member_cannot_draw_from_an_opened_vial(chain: SupplyHarness, days: int) -> None:
     chain.timestamp_ms += 2 * DAY_MS
@@ -274,3 +296,18 @@ def test_a_vouchers_ninth_recall_blocks_only_its_own_goods(chain: SupplyHarness)
     assert chain.dispense("pharmacy", BAG).ok
     assert chain.submit("hospital-admin", closing(lift=True)).ok
     assert not any(chain.state.scan(RECALL_OVERFLOW.prefix))
+
+
+@pytest.mark.parametrize("member", ["rival", "hospital"])
+def test_the_second_use_of_a_bin_waits_for_its_refill(chain: SupplyHarness, member: str) -> None:
+    bin_name, story = "urn:example:bin:1", []
+    for name in "AB":
+        assert chain.commission("manufacturer", pack(name), lot=name).ok
+        sold_to(chain, member, pack(name))
+        story.append(chain.event("aggregation", "ADD", "packing", [pack(name)], parent=bin_name))
+        chain.timestamp_ms += 1
+        story.append(mixing(chain, bin_name, BAG + name, may_wait=True))
+    codes = [chain.capture(member, story[index]).code for index in (0, 1, 3, 2, 3)]
+    assert codes == ["ok", "ok", "supply.final", "ok", "ok"]
+    assert chain.submit(MAKER, recall(lot("B"))).ok
+    assert chain.ship(member, "pharmacy", f"{BAG}B").code == "supply.recalled"
