@@ -51,10 +51,12 @@ class StockReference:
         used, sources = self.used.copy(), set[Place | None]()
         for item in names(event.items):
             source, lot = self.packs.get(item) or (None, f"{item[:17]}/10/{self._lot(event)}")
-            self.packs[item] = self._target(who, event), lot
-            self._note(who, event, source, lot, 1)
+            # A receiver's voiding gives the pack back to its sender, on hold.
+            holder = source[0] if source and event.step == "void_shipping" else who
+            self.packs[item] = self._target(holder, event), lot
+            self._note(holder, event, source, lot, 1)
             sources.add(source)
-            if event.disposition == "damaged":
+            if event.disposition == "damaged" or holder != who:
                 self.damaged.add(item)
         for each in event.quantities:
             lot, left = each.item_class, each.amount.mantissa

@@ -41,8 +41,6 @@ def is_plain(
         return not is_foreign and (
             place is None or ("vouched" in fields and place[1] == "exported")
         )
-    if step == "void_shipping" and place is not None and place[0] != who:
-        return False  # A receiver's voiding is a report, which puts the goods on hold.
     if step in {"receiving", "void_shipping"}:
         return place != (who, IN_HAND)
     there = reference.amounts[(who, IN_HAND), goods]
