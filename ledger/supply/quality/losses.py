@@ -60,26 +60,28 @@ class Losses:
 
     def _took(self, sender: str, item: str, first: int, last: int) -> bool:
         """Returns True if an event of `sender` numbered `first` to `last` took the item."""
-        had, names = self._place_before(first, item)
+        had, names = self._place_before(first, item, sender)
         while True:
             ahead = (numbers_between(self, it, self._history(it), first, last) for it in names)
             number = min(next(each, last + 1) for each in ahead)
             if number > last:
                 return False
             event, first = EVENT.get(self, number), number + 1
-            has, names = self._place_before(first, item)
+            has, names = self._place_before(first, item, sender)
             if had and not has and event is not None and event.organization == sender:
                 return True
             had = has
 
-    def _place_before(self, number: int, item: str) -> tuple[bool, list[str]]:
+    def _place_before(self, number: int, item: str, sender: str) -> tuple[bool, list[str]]:
         """Returns whether the member had, expected or was shipping an item until event `number`
-        arrived, and the item with the containers that were around it."""
+        arrived, and the item with the containers that were around it. An item that the member
+        was shipping to `sender` does not count, because `sender` is meant to take it."""
         timeline = self._timelines.setdefault(number, Timeline(self, before=number))
         move, containers = timeline.locate(item, self._request.block.timestamp_ms)
         names = [item, *containers]
         if move is not None:
-            return self._request.member in {move.holder, move.member}, names
+            is_ours = self._request.member in {move.holder, move.member}
+            return is_ours and move.holder != sender, names
         earlier = latest(self, names[-1], self._history(names[-1]), LOOK_BACK_MAX, number)
         if len(earlier) == LOOK_BACK_MAX:
             raise _LongHistoryError

@@ -486,3 +486,19 @@ def test_goods_that_are_counted_twice_fit_in_the_index(chain: SupplyHarness, lat
         assert chain.capture(*each) == OK
     amounts = [it.amount for _, it in EXPORT.scan(chain.state) if it.amount]
     assert max(map(millionths, amounts)) == LOT_MILLIONTHS_MAX
+
+
+@pytest.mark.parametrize("step", ["receiving c", "shipping c H"])
+def test_a_pack_that_was_sent_back_between_two_corrections_is_no_loss(
+    chain: SupplyHarness, step: str
+) -> None:
+    story = begin(
+        chain,
+        "M shipping c W, W shipping c M, M unpacking case a, M unpacking case b, "
+        f"M shipping case W, W receiving case, M {step}",
+    )
+    for index in (0, 1, 4, 5, 2, 6, 3):
+        assert chain.capture(*story[index]) == OK
+    for name in "abc":
+        assert chain.submit("wholesaler-service", suspect_report(pack(name), name=name)) == OK
+    assert [name for name in "abc" if chain.custody(pack(name)).holds] == ["a", "b"]

@@ -266,3 +266,24 @@ def test_container_is_cleared_only_if_it_has_one_manufacturer(
     assert chain.submit("wholesaler-nurse", verification_request(CASE, "b")).code == (
         "verification.no_manufacturer"
     )
+
+
+def test_only_a_regulator_clears_a_mixed_case_but_not_the_packs_in_it(chain: SupplyHarness) -> None:
+    in_pharmacy(chain)
+    other = pack("1", RIVALS)
+    assert chain.commission("rival", other) == OK
+    sold_to(chain, "pharmacy", other, manufacturer="rival")
+    tote = "urn:example:tote:1"
+    assert chain.pack("pharmacy", tote, ONE, other) == OK
+    for item in (ONE, tote):
+        assert chain.submit("pharmacy-nurse", suspect_report(item, name=item)) == OK
+    for member, item, code in (
+        ("pharmacy", tote, "verification.no_manufacturer"),
+        ("manufacturer", tote, "verification.no_manufacturer"),
+        ("regulator", ONE, "verification.not_permitted"),
+        ("regulator", tote, "ok"),
+    ):
+        release = verification_request(item), verification_response("genuine")
+        assert chain.submit(f"{member}-admin", *release).code == code
+    assert chain.dispense("pharmacy", ONE).code == "supply.suspect"
+    assert chain.dispense("pharmacy", other) == OK
