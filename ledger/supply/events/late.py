@@ -237,6 +237,9 @@ class Late:
         if later and is_paperwork and not is_round_trip:
             last, _ = self._timeline.locate(item, at_ms)
             receipts = [it for it in later if it.member == member]
+            if is_export(self._context.action):
+                # A receipt that changed nothing may belong to an intake that waits for this sale.
+                receipts = [it for it in receipts if not it.is_rescan]
             if last is not None and len(receipts) <= (last.effect == "ship"):
                 return []
         return later

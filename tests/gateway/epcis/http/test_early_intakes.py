@@ -57,9 +57,9 @@ async def complaints(client: EpcisClient) -> list[str]:
     ("product", "form"),
     [(PRODUCT, "pack"), (PRODUCT, "amount"), (PRODUCT, "case"), (FOREIGN, "pack")],
 )
-@pytest.mark.parametrize("buyer", [B, THIRD])
+@pytest.mark.parametrize(("buyer", "has_source"), [(B, True), (THIRD, True), (THIRD, False)])
 async def test_a_sale_its_intake_and_the_receipt_may_arrive_in_any_order(
-    market: Market, buyer: str, product: str, form: str
+    market: Market, buyer: str, has_source: bool, product: str, form: str
 ) -> None:
     await market.register(PRODUCT)
     has_serials = form != "amount"
@@ -77,7 +77,11 @@ async def test_a_sale_its_intake_and_the_receipt_may_arrive_in_any_order(
         story: Any = (
             (market.third, [outsiders.sale(THIRD, []) | goods], {}),
             (client, [*history, events.shipping(buyer, [], buyer, AT_MS + 6) | back], INTAKE),
-            (client, [events.receiving(buyer, [], AT_MS + 7) | back], {}),
+            (
+                client,
+                [events.receiving(buyer, [], AT_MS + 7) | (back if has_source else goods)],
+                {},
+            ),
         )
         for step in order:
             await send(*story[step])
