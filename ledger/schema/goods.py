@@ -549,12 +549,22 @@ class RemarkEntry(Record, frozen=True):
 
 
 class SettledEntry(Record, frozen=True):
-    """Where `item` was before a late event let it move to the end of its history."""
+    """Where `item` was before a late event let it move to the end of its history. The event
+    cannot be reversed if the item is a container whose old contents it has `restocked`."""
 
     item: Item
     custodian: MemberId
     shipment: EventNumber | None
     packed: Packed | None
+    restocked: bool = False
+
+
+class DetourEntry(Record, frozen=True):
+    """The late shipping `event` sent `item` away, and nothing showed yet that it came back before
+    its sender used it again."""
+
+    event: EventNumber
+    item: Item
 
 
 class PackedItemsEntry(Record, frozen=True):
@@ -569,6 +579,8 @@ class EmptiedEntry(Record, frozen=True):
     Emptying does not update the items that were inside. When such an item is next read, its
     custodian, quality holds, time out of temperature range and count of times dispensed (`uses`)
     come from this entry. So does its `status`, if the container's was final, such as dispensed.
+    In that case, `loose` has the amounts that were inside, and `is_refuted` means that a late
+    return has shown that the container was not emptied after all.
     """
 
     custodian: MemberId
@@ -578,6 +590,8 @@ class EmptiedEntry(Record, frozen=True):
     event: EventNumber
     status: Status = "active"
     uses: Unsigned = 0
+    loose: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
+    is_refuted: bool = False
 
 
 class HoldingEntry(Record, frozen=True):
@@ -824,6 +838,7 @@ PACKED_ITEMS: Final = Table(
 )
 """The items of each packing event."""
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
+DETOUR: Final = Table("detour/", DetourEntry, uint64("event") + text("item"))
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

@@ -307,7 +307,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The goods have later events, and the ledger cannot put this one before them.",
             (
                 "Check the event's time, and capture any missing earlier events first. If it "
-                "empties a container, list the contents. If it is large, split it."
+                "empties or returns a container, list the contents. If it is large, split it."
             ),
         ),
         "supply.packed_in_itself": Explanation(

@@ -146,6 +146,15 @@ class Timeline:
         self._count_reads(len(ahead) // _STEPS_PER_READ)
         return start, ahead
 
+    def has_come_back(self, item: str, number: int) -> bool:
+        """Returns True if other members' events bring `item` back to the sender of the shipping
+        `number` before that sender's next move."""
+        moves = self._moves_of(item)
+        sent = next((it for it in moves if it.number == number), None)
+        own = [it for it in moves if sent is not None and it > sent and it.member == sent.member]
+        last = self.locate(item, own[0].at_ms - 1)[0] if own else None
+        return sent is not None and last is not None and last > sent and last.holder == sent.member
+
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
         return self.has_later(item, at_ms, lambda it: rule_of(it).effect == "observe")
@@ -210,7 +219,7 @@ class Timeline:
             if self._before is None:
                 generations = generations[: len(moves)]
             found = [EMPTIED.get(self._state, container, each) for each in generations]
-            numbers = [each.event for each in found if each is not None]
+            numbers = [each.event for each in found if each is not None and not each.is_refuted]
             numbers += [it.number for it in moves if self._is_late_emptying(it.number, container)]
             self._emptyings[container] = [each for each in moves if each.number in numbers]
         return self._emptyings[container]

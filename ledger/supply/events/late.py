@@ -13,15 +13,26 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import ITEM, REMARK, RemarkEntry
+from ledger.schema.goods import (
+    DETOUR,
+    ITEM,
+    REMARK,
+    SETTLED,
+    DetourEntry,
+    RemarkEntry,
+    SettledEntry,
+)
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.fillings import empty_late
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
+    ITEM_COST,
     Place,
     holder_of,
+    move_to,
     overtaken,
+    packed_in,
     place_in,
     place_of,
     relocate,
@@ -35,9 +46,6 @@ from ledger.supply.timeline import LATE_MS, Move
 
 _ORDERED: Final = ("pack", "unpack", "ship", "receive", "accept", "finish", "use", "transform")
 _RECEIPTS: Final = ("receive", "accept")
-
-_ITEM_COST: Final = 16
-"""The work of updating an item that the event does not list (`ledger.supply.events.metering`)."""
 
 
 class Late:
@@ -68,8 +76,10 @@ class Late:
             self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
             later = self._later(item)
-            if item == self._parent or not self._had(item) or not self._leads_to(item, later):
+            if item == self._parent or not self._had(item):
                 self._check_order(item)
+            elif not self._leads_to(item, later):
+                self._bridge_gap(item, later)
             elif later:
                 self._pass_over(item)
             elif self._has_left(item, items):
@@ -183,7 +193,7 @@ class Late:
             self._empty(parent)
         else:
             if not is_listed:
-                self._check_unseen(parent)
+                self._spare_seen(parent)
             context.borrowed = parent
             self._remark(parent, RemarkEntry("borrowed"))
             if self._effect == "pack" and self._timeline.emptyings(parent):
@@ -196,7 +206,7 @@ class Late:
         if items is None:
             raise overtaken()
         assert context.state.meter is not None, "only events empty containers"
-        context.state.meter.spend(_ITEM_COST * len(items))
+        context.state.meter.spend(ITEM_COST * len(items))
         for item in items:
             self._touch(item)
             if not self._later(item):
@@ -319,6 +329,22 @@ class Late:
             return first.is_return or first.status == "administered"
         return first.is_return and is_export(action)
 
+    def _bridge_gap(self, item: str, later: list[Move]) -> None:
+        """Handles an event that an item's `later` moves cannot follow. A shipping may begin a round
+        trip whose other events all wait for it, so it joins the history. Since it may as well be
+        that of a copy, it raises an alert until the trip is complete."""
+        context, action = self._context, self._context.action
+        is_shipping = self._effect == "ship" and not is_export(action) and not action.vouched
+        is_repeat = later[0].holder == action.receiver
+        # If the item never left, `_check_order` can still apply the shipping to it.
+        is_here = self._has(item) and custody(context, item).status == "active"
+        has_left = not is_here or any(each.member != self._member for each in later)
+        if is_shipping and action.may_wait and has_left and not is_repeat:
+            self._pass_over(item)
+            DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
+        else:
+            self._check_order(item)
+
     def _check_order(self, item: str) -> None:
         """Rejects an event that does not fit into an item's history, for as long as it can wait.
         After that, its clock is assumed to be wrong, unless the item has come around again."""
@@ -369,7 +395,7 @@ class Late:
 
     def _take_back(self, item: str) -> None:
         context, found = self._context, custody(self._context, item)
-        self._check_unseen(item)
+        self._spare_seen(item)
         if found.custodian != self._member and self._timeline.is_observed(item, context.at_ms):
             raise overtaken()
         source = place_of(context, item)
@@ -379,8 +405,9 @@ class Late:
         context.write(item, context.known(item))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
 
-    def _check_unseen(self, item: str) -> None:
-        """Rejects taking back a pack, or a container's contents, that another member has seen."""
+    def _spare_seen(self, item: str) -> None:
+        """Rejects taking back a pack that another member has seen. A container leaves behind
+        the contents that such a member has received."""
         context, found = self._context, custody(self._context, item)
         entry = found.entry
         seen_ms = context.container(item).scanned_ms if entry.contains else entry.dated_ms
@@ -389,7 +416,40 @@ class Late:
             _, containers = self._timeline.locate(item, context.at_ms)
             seen_ms = min([seen_ms, *(context.container(it).scanned_ms for it in containers[:1])])
         if seen_ms > context.at_ms and not may_hold(context.state, found.outer, self._member):
+            if not entry.contains:
+                raise overtaken()
+            self._leave_received(item, item)
+
+    def _leave_received(self, container: str, outer: str) -> None:
+        """Moves what was received after the event out of `container`, to where `outer` is."""
+        context = self._context
+        items = self._timeline.contents(container, context.now_ms) or []
+        assert context.state.meter is not None, "only events move goods"
+        context.state.meter.spend(ITEM_COST * len(items))
+        inside = [custody(context, each) for each in items]
+        inside = [each for each in inside if each.containers[:1] == (container,)]
+        if len(inside) != context.container(container).children:
             raise overtaken()
+        for found in inside:
+            item, later = found.item, self._timeline.after(found.item, context.at_ms)
+            if any(each.is_receipt and each.member != self._member for each in later):
+                there = place_of(context, outer)
+                if there.packed is not None:
+                    there = there._replace(packed=packed_in(context, there.packed.container))
+                move_to(context, item, there, shipment=None)
+                was = SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
+                SETTLED.put(context.state, context.number, item, entry=was)
+            elif self._is_seen(item, later):
+                raise overtaken()  # Only a receipt keeps an item from being settled back inside.
+            elif context.container(item).scanned_ms > context.at_ms:
+                self._leave_received(item, outer)
+
+    def _is_seen(self, item: str, later: list[Move]) -> bool:
+        """Returns True if an item was scanned after the event, other than by its `later` moves."""
+        at_ms = self._context.at_ms
+        moved_ms = max([at_ms, *(each.at_ms for each in later)])
+        is_dated = self._context.known(item).dated_ms > moved_ms
+        return is_dated or self._timeline.is_observed(item, at_ms)
 
     def _remark(self, item: str, entry: RemarkEntry) -> None:
         self._context.is_late = True

@@ -24,6 +24,8 @@ from ledger.supply.tallies import Tally
 
 LOT_COST: Final = 16
 """The work of moving one lot (`ledger.supply.events.metering`)."""
+ITEM_COST: Final = 16
+"""The work of updating an item that the event does not list."""
 
 
 class Place(NamedTuple):
@@ -59,6 +61,12 @@ def place_of(context: EventContext, item: str) -> Place:
             raise overtaken()
         export = last.number
     return Place(found.custodian, found.shipment, found.status, found.entry.packed, export)
+
+
+def packed_in(context: EventContext, container: str) -> Packed:
+    """Returns the link to `container` for an item that goes into it now."""
+    generation = context.container(container).generation
+    return Packed(container, generation, context.known(container).exposure_ms)
 
 
 def place_in(context: EventContext, packed: Packed) -> Place:

@@ -4,20 +4,36 @@
 reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
+from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import ITEM, SETTLED, SHIPMENT, Packed, Receipt, SettledEntry
+from chain.errors import Rejected
+from ledger.schema.goods import EMPTIED, ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.stock import Filling
 from ledger.supply.custody import item_of
 from ledger.supply.dispensings import add_late_contents
+from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched
-from ledger.supply.events.relocating import Place, holder_of, move_to, place_in
+from ledger.supply.events.relocating import (
+    ITEM_COST,
+    Place,
+    holder_of,
+    move_to,
+    overtaken,
+    packed_in,
+    place_in,
+    relocate,
+)
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.timeline import LATE_MS, Move
+from ledger.supply.events.steps import RETURNED
+from ledger.supply.holdings import ended, loose_at
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 
 
 class Course(NamedTuple):
@@ -68,6 +84,9 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
 def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
     context.timeline.refresh()
+    refills = dict(_overtaking_refills(context))
+    for container, generation in refills.items():
+        _restock(context, container, generation)
     for item in context.unsettled:
         if was := _settle(context, item):
             SETTLED.put(context.state, context.number, item, entry=was)
@@ -78,6 +97,66 @@ def settle(context: EventContext) -> None:
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.borrowed and context.rule.effect == "pack" and not context.action.declares_error:
         add_late_contents(context, context.borrowed)
+    for container in refills:
+        was = SettledEntry(container, context.organization, None, None, restocked=True)
+        SETTLED.put(context.state, context.number, container, entry=was)
+        context.is_late = True
+
+
+def _overtaking_refills(context: EventContext) -> Iterator[tuple[str, int]]:
+    """Yields each container that the event returns, and that a later refill took to have come back
+    empty, with the generation that the refill ended."""
+    action, timeline = context.action, context.timeline
+    is_return = context.rule.effect == "receive" and action.disposition == RETURNED
+    if not is_return or not action.binding or action.declares_error or action.vouched:
+        return
+    for item in context.unsettled:
+        count = len(timeline.after(item, -1))
+        for generation in range(context.container(item).generation)[::-1][:count]:
+            emptied = EMPTIED.get(context.state, item, generation)
+            if emptied is None or emptied.status == "active":
+                continue
+            for refill in timeline.emptyings(item):
+                if refill.number == emptied.event and _follows_return(context, item, refill):
+                    yield item, generation
+
+
+def _follows_return(context: EventContext, container: str, refill: Move) -> bool:
+    """Returns True if the event has brought `container` back in time for `refill`."""
+    last, _ = context.timeline.locate(container, refill.at_ms - 1)
+    is_own = refill.is_filling and refill.member == context.organization
+    if not is_own or refill.at_ms <= context.at_ms or last is None or last.status != "active":
+        return False
+    if context.now_ms > refill.recorded_ms + LATE_MS:
+        raise overtaken()
+    return True
+
+
+def _restock(context: EventContext, container: str, generation: int) -> None:
+    """Brings back the sold goods that a refill took to have stayed with the customer."""
+    state, member, timeline = context.state, context.organization, context.timeline
+    emptied = EMPTIED.get(state, container, generation)
+    items = timeline.contents(container, context.at_ms)
+    # Dispensed goods count as used, so they cannot join a container that may have been shipped.
+    if emptied is None or emptied.status != "exported" or items is None:
+        raise overtaken()
+    assert state.meter is not None, "only events move goods"
+    state.meter.spend(ITEM_COST * (len(items) + LOOK_BACK_MAX))
+    EMPTIED.put(state, container, generation, entry=replace(emptied, is_refuted=True))
+    timeline.refresh()
+    for item in items:
+        entry, later = context.known(item), timeline.after(item, context.at_ms)
+        is_sold = (entry.custodian, entry.status) == (member, "exported")
+        if is_sold and not any(each.is_applied for each in later):
+            relocate(context, item, Place(member, status="exported"), Place(member))
+            context.unsettled[item] = None
+    sold = ended(member, "exported")
+    for lot, count in Tally(emptied.loose).amounts.items():
+        if emptied.holds or loose_at(state, lot, sold) < count:
+            raise overtaken()
+        context.moves.move_loose(context.goods(lot, count), sold, member)
+        context.settle()
+        fillings.change(context, container, lot, Filling(context.at_ms, member, count))
 
 
 def settle_missing(context: EventContext) -> None:
@@ -113,10 +192,9 @@ def _destination(context: EventContext, item: str) -> Place | None:
     last, containers = context.timeline.follow(course.end, context.now_ms)
     if containers:
         name = containers[0]
-        packed = Packed(name, context.container(name).generation, context.known(name).exposure_ms)
         # Unpacking would make a used pack look new.
         stays = found.containers[:1] == (name,) or found.entry.uses
-        return None if stays else place_in(context, packed)
+        return None if stays else place_in(context, packed_in(context, name))
     if last is None or last.status != "active":
         return None
     if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
@@ -159,6 +237,8 @@ def unsettle(context: EventContext, number: int) -> None:
     """Moves back what `settle` moved after event `number`, which is about to be reversed. An item
     stays if it, or a container that it is or was in, has had another event since."""
     for _, was in list(context.state.scan(SETTLED.prefix_for(number), SETTLED)):
+        if was.restocked:
+            raise Rejected("supply.not_undoable", "event")
         involved = [was.item, *custody(context, was.item).containers]
         if was.packed is not None:
             involved += (was.packed.container, *custody(context, was.packed.container).containers)

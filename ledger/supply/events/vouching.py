@@ -146,7 +146,9 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
     emptied = EmptiedEntry(
         member, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, status
     )
-    EMPTIED.put(context.state, item, container.generation, entry=emptied)
+    EMPTIED.put(
+        context.state, item, container.generation, entry=replace(emptied, loose=container.loose)
+    )
     for lot, count in Tally(container.loose).amounts.items():
         FILLINGS.put(context.state, item, lot, entry=None)
         note_change(context.state, item, context.number, lot, PackedChange(context.at_ms, -count))

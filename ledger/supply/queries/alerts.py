@@ -14,7 +14,9 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
     CLAIM,
+    DETOUR,
     DISPENSING,
+    EVENT,
     EXPORT,
     SHIPMENT,
     SHIPMENT_FROM,
@@ -43,6 +45,7 @@ from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_i
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, Index, claimed, indexed, searched_lots
+from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -92,7 +95,8 @@ SupplyAlertKind = Literal[
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
   much of a lot the member has, expects, or has exported or destroyed
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
-  members that have or expect those goods, and the manufacturer see the alert.
+  members that have or expect those goods, and the manufacturer see the alert. If the details end
+  with an item, the member shipped it, and then used it again with no return in between.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -257,6 +261,28 @@ def _debts(view: View, after: bytes) -> Found:
         yield key, (alert,) if debtors else ()
 
 
+def _detours(view: View, after: bytes) -> Found:
+    state = decoded(view.state)
+    for key, raw in view.state.scan(DETOUR.prefix, after):
+        entry = DETOUR.decode(raw)
+        item, event = entry.item, EVENT.get(state, entry.event)
+        assert event is not None, "a late shipping is missing from the state"
+        is_current = is_effective(event) and view.at_ms < event.recorded_ms + CORRECTED_MS
+        found = custody_of(state, item) if is_current else None
+        if found is None:
+            yield key, ()
+            continue
+        sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
+        is_party = view.member in {sender, event.receiver, maker}
+        is_party = is_party or may_hold(state, found.outer, view.member)
+        is_open_trip = is_party and not Timeline(state).has_come_back(item, entry.event)
+        subject = found.entry.lot or item
+        alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (sender, item))
+        yield key, (alert,) if is_open_trip else ()
+        # Reading the item's history counts toward the page's limit.
+        yield from [(key, ())] * (LOOK_BACK_MAX if is_party else 0)
+
+
 def _expired(view: View, after: bytes) -> Found:
     return _by_expiry(view, after, range(view.at_ms + 1))
 
@@ -395,6 +421,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _quarantines,
     _claims,
     _debts,
+    _detours,
     _corrections,
     _expired,
     _verifications,

@@ -139,7 +139,7 @@ class Manifest:
         entry = CONTAINER.get(self._state, container)
         for generation in reversed(range(0 if entry is None else entry.generation)):
             emptied = EMPTIED.get(self._state, container, generation)
-            if emptied is not None and emptied.event < self._shipping:
+            if emptied is not None and emptied.event < self._shipping and not emptied.is_refuted:
                 return emptied.event
         return 0
 

@@ -116,7 +116,9 @@ function goodsAlert(session, { kind, subject, details }) {
     return { text, about: someOf(details), link: href("goods/recalls", { id: subject }) };
   if (kind.startsWith("shipment.") && kind !== UNANNOUNCED && !ABOUT_A_LOT.has(kind))
     return { text, about: details.map((each) => session.nameOf(each)).join(" → ") };
-  if (kind.startsWith("intake.")) {
+  // Unlike a member's ID, an item's has a slash or a colon.
+  const namesItem = kind === "shipment.unbacked" && details.some((each) => /[/:]/.test(each));
+  if (kind.startsWith("intake.") || namesItem) {
     const [code] = details.slice(-1);
     const members = details.slice(0, -1).map((each) => session.nameOf(each));
     const about = `${goodsName(code)} · ${members.join(", ")}`;

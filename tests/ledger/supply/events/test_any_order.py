@@ -8,12 +8,12 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given, reject
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.schema.goods import CONTAINER, EVENT, SupplyCapture
-from ledger.state import decoded
+from ledger.schema.goods import EVENT, SupplyCapture
+from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.trace import trace
 from tests.ledger.supply.harness import TAG, SupplyHarness, pack
 from tests.support.campaign import budget
@@ -31,9 +31,7 @@ class World:
         self._random = random
         self._holder = dict.fromkeys(PACKS, "M")
         self._tote: dict[str, str] = {}
-        self._packer: dict[str, str] = {}
         self._seller: dict[str, str] = {}
-        self._sold: set[str] = set()
         self._retired: set[str] = set()
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
@@ -74,22 +72,16 @@ class World:
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
-        # A refill must not overtake the return of a sold tote (docs/supply.md#late-events).
-        is_at_hand = self._holder.get(tote, member) == member and tote not in self._sold
+        is_sold = any(tote in self._within(each) for each in self._seller)
+        is_at_hand = self._holder.get(tote, member) == member and not is_sold
         if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
             self._holder[tote] = member
             self._report(item, "")
             self._report(tote, "packing", item)
-            self._tote[item], self._packer[item] = tote, member
+            self._tote[item] = tote
 
     def _empty(self, item: str) -> None:
         if item in TOTES:
-            member = self._holder[item]
-            for child in self._children(item):
-                # Some event has to name these arrivals (docs/supply.md#late-events).
-                is_back = any(it.startswith(f"{member} shipping {child}") for it in self.lines)
-                if self._packer[child] != member and (is_back or child in TOTES):
-                    self._report(child, "")
             self._report(item, "unpacking")
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
 
@@ -106,7 +98,6 @@ class World:
         self._report(item, "shipping", "outside")
         self._seller[item] = self._holder[item]
         for each in self._within(item):
-            self._sold.add(each)
             del self._holder[each]
 
     def _take_return(self, item: str) -> None:
@@ -148,6 +139,8 @@ class Gateways:
         while self._waiting:
             assert self._capture(self._waiting[0], may_wait=False), (self._lines, order)
             self._retry()
+        found = alerts(self._chain.state, "manufacturer", self._chain.timestamp_ms, 99).alerts
+        assert all(each.kind != "shipment.unbacked" for each in found), (self._lines, order)
 
     def _retry(self) -> None:
         while [each for each in list(self._waiting) if self._capture(each)]:
@@ -160,16 +153,7 @@ class Gateways:
         result = self._chain.capture(MEMBERS[self._lines[index][0]], event)
         if result.ok:
             self._waiting.remove(index)
-        elif result.code == "supply.overtaken" and not may_wait and self._takes_scanned(index):
-            reject()  # The protection against backdating comes first (docs/supply.md#late-events).
         return result.ok
-
-    def _takes_scanned(self, index: int) -> bool:
-        """Returns True for the unpacking of a tote whose supposed contents were scanned later."""
-        _, step, *words = self._lines[index].split()
-        state = decoded(self._chain.state)
-        tote = CONTAINER.get(state, ITEMS[words[-1]]) if step == "unpacking" else None
-        return tote is not None and tote.scanned_ms > self._start_ms + index
 
     def _uses(self, index: int) -> set[tuple[str, str]]:
         member, step, *words = self._lines[index].split()
@@ -208,6 +192,27 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "a pack comes back unnamed and ships again": """
+        2 M shipping c H, 3 H receiving c, 4 H packing P c, 5 H shipping P M, 6 M receiving P,
+        7 M unpacking P, 0 M shipping c W, 1 W receiving c""",
+    "a pack comes back unnamed and is sold": """
+        2 M shipping c H, 3 H receiving c, 4 H packing P c, 5 H shipping P M, 6 M receiving P,
+        7 M unpacking P, 0 M shipping c outside""",
+    "the receipt that names a return waits for another pack": """
+        0 M shipping a H, 1 H receiving a, 5 M shipping c H, 6 H receiving c, 7 H packing P c,
+        2 H packing P a, 8 H shipping P M, 9 M receiving c a, 3 M shipping c W, 4 W receiving c""",
+    "a scanned pack came without its tote": """
+        0 M packing K a, 1 M packing K b, 2 M packing P K, 6 M unpacking P K, 7 M unpacking K a,
+        8 M shipping a H, 3 M shipping P H, 4 H receiving P, 5 H receiving a""",
+    "a scanned pack came without its two totes": """
+        0 M packing K a b, 1 M packing L K, 2 M packing P L, 6 M unpacking P L, 7 M unpacking L K,
+        8 M unpacking K a, 9 M packing P a, 3 M shipping P H, 4 H receiving P, 5 H receiving a""",
+    "a scanned pack came beside its emptied tote": """
+        0 M packing K a b, 4 M unpacking K, 5 M shipping a H, 1 M shipping K H, 2 H receiving K,
+        3 H receiving a""",
+    "a refill overtakes the return of a sold tote": """
+        0 M packing K a, 1 M shipping K outside, 5 M receiving K returned, 2 M packing K b,
+        3 M shipping K H, 4 H receiving K""",
     "a late refill looks like a repeat": """
         0 M packing K a, 3 M unpacking K, 2 M packing K a, 1 M packing L K""",
     "a pack had changed totes before a late emptying": """

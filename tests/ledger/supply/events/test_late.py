@@ -502,3 +502,60 @@ def test_a_pack_that_was_sent_back_between_two_corrections_is_no_loss(
     for name in "abc":
         assert chain.submit("wholesaler-service", suspect_report(pack(name), name=name)) == OK
     assert [name for name in "abc" if chain.custody(pack(name)).holds] == ["a", "b"]
+
+
+@pytest.mark.parametrize("cover", ["M storing a", "M receiving c", "M unpacking case c"])
+def test_a_copy_that_may_be_a_round_trip_raises_an_alert(chain: SupplyHarness, cover: str) -> None:
+    text = f"M shipping c P, P receiving c, {cover}, M shipping c H, H receiving c, P dispensing c"
+    (who, copy), receipt, lie, *genuine, use = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in genuine)
+    before = goods(chain)
+    assert chain.capture(who, replace(copy, may_wait=True)) == OK
+    chain.capture(*receipt)
+    chain.capture(*lie)
+    assert not chain.capture(*use).ok
+    assert goods(chain) == before
+    assert [
+        (letter, it.subject, it.details)
+        for letter, member in MEMBERS.items()
+        for it in alerts(chain.state, member, chain.timestamp_ms, 9).alerts
+        if it.kind == "shipment.unbacked"
+    ] == [(each, lot(), (who, pack("c"))) for each in "MHP"]
+
+
+@pytest.mark.parametrize("then", ["M storing case", "M shipping case H", "M unpacking case"])
+def test_a_late_return_restocks_a_refilled_tote(chain: SupplyHarness, then: str) -> None:
+    text = f"M shipping case outside, M receiving case returned, M packing case c 2, {then}"
+    sale, late, *rest = story = begin(chain, text)
+    start = dict(chain.state.scan(b""))
+    assert all(chain.capture(*each).ok for each in story)
+    expected, chain.state = goods(chain), DictState(start)
+    assert all(chain.capture(*each).ok for each in (sale, *rest, late))
+    assert goods(chain) == expected
+    assert chain.declare(*late).code == "supply.not_undoable"
+
+
+def test_a_late_return_of_a_dispensed_tote_must_list_its_contents(chain: SupplyHarness) -> None:
+    returns = "H receiving case returned, H receiving a b 5 returned"
+    text = f"M shipping case c H, H dispensing case, {returns}, H packing case c"
+    *story, late, listed, refill = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*story, refill))
+    assert chain.capture(*late).code == "supply.overtaken"
+    assert chain.capture(*listed) == OK
+    assert chain.custody(pack("a")).status == "active"
+
+
+@pytest.mark.parametrize("theft", ["M shipping case P", "M packing case a", "M shipping a P"])
+def test_a_case_is_taken_back_without_its_scanned_packs(chain: SupplyHarness, theft: str) -> None:
+    trip = "M shipping pallet H, H receiving pallet, H receiving a"
+    text = f"M packing pallet case, M unpacking pallet case, {theft}, {trip}"
+    first, late, lie, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (first, *rest))
+    before = goods(chain)
+    assert chain.capture(*late) == OK
+    taken = dict(chain.state.scan(b""))
+    chain.capture(*lie)
+    assert [chain.custody(pack(it)).custodian for it in "ab"] == ["hospital", "manufacturer"]
+    chain.state = DictState(taken)
+    assert chain.declare(*late) == OK
+    assert goods(chain) == before
