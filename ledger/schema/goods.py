@@ -560,8 +560,8 @@ class SettledEntry(Record, frozen=True):
 
 
 class DetourEntry(Record, frozen=True):
-    """The late shipping `event` sent `item` away, and nothing showed yet that it came back before
-    its sender used it again."""
+    """The late shipping `event` sent `item` away, and no events led from there to its next
+    move when the shipping arrived."""
 
     event: EventNumber
     item: Item

@@ -146,14 +146,18 @@ class Timeline:
         self._count_reads(len(ahead) // _STEPS_PER_READ)
         return start, ahead
 
-    def has_come_back(self, item: str, number: int) -> bool:
-        """Returns True if other members' events bring `item` back to the sender of the shipping
-        `number` before that sender's next move."""
+    def is_bridged(self, item: str, number: int) -> bool:
+        """Returns True if other members' events lead from the late shipping `number` to the next
+        move of `item` that is the sender's own, or that arrived before the shipping."""
         moves = self._moves_of(item)
         sent = next((it for it in moves if it.number == number), None)
-        own = [it for it in moves if sent is not None and it > sent and it.member == sent.member]
-        last = self.locate(item, own[0].at_ms - 1)[0] if own else None
-        return sent is not None and last is not None and last > sent and last.holder == sent.member
+        if sent is None:
+            return False
+        for move in moves:
+            if move > sent and (move.member == sent.member or move.number < number):
+                last, _ = self.locate(item, move.at_ms - 1)
+                return last is not None and last > sent and last.holder == move.member
+        return False
 
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""

@@ -96,7 +96,7 @@ SupplyAlertKind = Literal[
   much of a lot the member has, expects, or has exported or destroyed
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, and the manufacturer see the alert. If the details end
-  with an item, the member shipped it, and then used it again with no return in between.
+  with an item, the member shipped it, and no events lead from there to its next use.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -275,7 +275,7 @@ def _detours(view: View, after: bytes) -> Found:
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
         is_party = view.member in {sender, event.receiver, maker}
         is_party = is_party or may_hold(state, found.outer, view.member)
-        is_open_trip = is_party and not Timeline(state).has_come_back(item, entry.event)
+        is_open_trip = is_party and not Timeline(state).is_bridged(item, entry.event)
         subject = found.entry.lot or item
         alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (sender, item))
         yield key, (alert,) if is_open_trip else ()

@@ -192,6 +192,9 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
 
 
 HISTORIES = {
+    "a pack follows its tote by a detour": """
+        0 M packing K a b, 7 M unpacking K b, 4 M shipping b H, 5 H receiving b, 1 M shipping K W,
+        2 W receiving K, 6 H shipping b W, 3 W receiving b""",
     "a pack comes back unnamed and ships again": """
         2 M shipping c H, 3 H receiving c, 4 H packing P c, 5 H shipping P M, 6 M receiving P,
         7 M unpacking P, 0 M shipping c W, 1 W receiving c""",
