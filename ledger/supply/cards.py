@@ -116,6 +116,16 @@ def credit(state: EntryReader, member: str, lot: str, card: CardEntry, at_ms: in
     return had
 
 
+def peak_stock(card: CardEntry) -> int:
+    """Returns the most stock that the card shows at any time."""
+    balance, peak = card.opening, card.opening.stock
+    for line in card.lines:
+        arrived = balance.stock + line.implied + line.carried
+        balance = balance_of(balance, [line])
+        peak = max(peak, arrived, balance.stock)
+    return peak
+
+
 def spare_since(state: EntryReader, member: str, lot: str, at_ms: int) -> int:
     """Returns how much unpacked stock a member has not needed at any time since `at_ms`."""
     card, (count, loose) = card_of(state, member, lot), Moves().after(state, lot, member)

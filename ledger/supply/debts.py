@@ -13,13 +13,17 @@ from collections.abc import Mapping
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.schema.goods import LOT
 from ledger.schema.stock import DEBTS, DEBTS_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
-from ledger.supply.cards import card_of, kept_by
+from ledger.supply.amounts import millionths
+from ledger.supply.cards import card_of, kept_by, peak_stock
 from ledger.supply.holdings import Moves, parts_of
 
 _UNUSED: Final = ("active", "decommissioned", "destroyed")
 _RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
+_OPEN_TRIPS_MAX: Final = 2
+"""How many times a debtor's whole stock can be dispensed or exported without backing."""
 
 
 def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = None) -> int:
@@ -54,6 +58,9 @@ class Debts:
                 self._follow(location)
         for member in dict.fromkeys(filter(None, (borrower, *map(_owner, self._changes)))):
             self._balance(member, may_borrow=member == borrower)
+        for debtor, location in self._debts:
+            if _is_out(location) and self._changes.get(location, 0) > 0:
+                self._check_limit(debtor)
         debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
         if len(debts) > DEBTS_MAX:
             raise _unverified()
@@ -108,6 +115,18 @@ class Debts:
                 if debtor != _owner(key[1]):
                     self._debts[debtor, key[1]] += part
 
+    def _check_limit(self, debtor: str) -> None:
+        """Rejects moves that put too much of a member's debt on wards or with outside customers."""
+        out = self._total([key for key in self._debts if key[0] == debtor and _is_out(key[1])])
+        before = [it for it in self._before.debts if it.debtor == debtor and _is_out(it.location)]
+        if out <= sum([it.count for it in before]):
+            return
+        entry = LOT.get(self._state, self._lot)
+        whole = 0 if entry is None or entry.amount is None else millionths(entry.amount)
+        # A count can inflate the card, but not the lot.
+        if out > _OPEN_TRIPS_MAX * min(peak_stock(card_of(self._state, debtor, self._lot)), whole):
+            raise _unverified()
+
     def _total(self, keys: list[tuple[str, str]]) -> int:
         return sum([self._debts[key] for key in keys])
 
@@ -120,6 +139,10 @@ class Debts:
                 count -= part
                 parts.append((key, part))
         return parts
+
+
+def _is_out(location: str) -> bool:
+    return parts_of(location)[2] not in _UNUSED
 
 
 def _owner(location: str) -> str | None:

@@ -24,7 +24,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import past_stock
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import LOT_COST, overtaken, repack
+from ledger.supply.events.relocating import LOT_COST, overtaken, quarantine_left, repack
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally
@@ -91,7 +91,10 @@ def empty_late(context: EventContext, container: str) -> None:
         context.state.meter.spend(1)
         if any(it.wanted or it.at_ms > context.at_ms for it in entry.lines[-1:]):
             lots.append(key[len(prefix) :].decode())
-    if context.container(container).loose and custody(context, container).holds:
+    if context.container(container).loose and (
+        custody(context, container).holds
+        or quarantine_left(context, container, context.organization)
+    ):
         raise overtaken()  # Unpacked amounts cannot inherit every kind of hold.
     for lot in lots:
         change(context, container, lot, Filling(context.at_ms, context.organization, None))

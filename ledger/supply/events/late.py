@@ -35,12 +35,14 @@ from ledger.supply.events.relocating import (
     packed_in,
     place_in,
     place_of,
+    quarantine_left,
     relocate,
 )
 from ledger.supply.events.settling import course_of, settle_missing
 from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import names_in
 from ledger.supply.products import check_prefix
+from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.timeline import LATE_MS, Move
 
@@ -165,9 +167,20 @@ class Late:
             yield
             return
         there, here = place_of(context, parent), Place(self._member)
+        lent = self._holds_around(parent) if self._effect == "unpack" else 0
         relocate(context, parent, there, here)
+        if lent:
+            place_hold(context.state, parent, lent)
         yield
+        if lent:
+            lift_hold(context.state, parent, lent)
         relocate(context, parent, here, there)
+
+    def _holds_around(self, parent: str) -> int:
+        """Returns the holds, other than its own, that goods inherit when they leave `parent`."""
+        context, found = self._context, custody(self._context, parent)
+        bits = quarantine_left(context, parent, self._member)
+        return (bits | found.holds) & ~found.entry.holds
 
     def _arrange_parent(self, parent: str) -> None:
         if not self._had(parent):
@@ -399,6 +412,8 @@ class Late:
         if found.custodian != self._member and self._timeline.is_observed(item, context.at_ms):
             raise overtaken()
         source = place_of(context, item)
+        if bit := quarantine_left(context, item, self._member):
+            place_hold(context.state, item, bit)
         if source.packed is not None:
             pick(context, source.packed.container, [item])
         relocate(context, item, source._replace(packed=None), Place(self._member))

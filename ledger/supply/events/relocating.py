@@ -9,7 +9,15 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EXPORT, HELD_BY_CUSTODIAN, ITEM, Content, DispensingEntry, Packed
+from ledger.schema.goods import (
+    EXPORT,
+    HELD_BY_CUSTODIAN,
+    HELD_BY_EVENT,
+    ITEM,
+    Content,
+    DispensingEntry,
+    Packed,
+)
 from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -20,6 +28,8 @@ from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
 from ledger.supply.quality.cold_chain import worst_of
+from ledger.supply.quality.holds import place_hold
+from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 
 LOT_COST: Final = 16
@@ -75,10 +85,26 @@ def place_in(context: EventContext, packed: Packed) -> Place:
     return place_of(context, packed.container)._replace(packed=packed)
 
 
+def quarantine_left(context: EventContext, item: str, taker: str) -> int:
+    """Returns the hold flag that an item needs if `taker` gets it out of stock that another member
+    has quarantined by lot or product, or else 0."""
+    state, found = context.state, custody(context, item)
+    holder = holder_of(context, found)
+    if found.status != "active" or holder in {taker, context.organization}:
+        return 0
+    holds = (class_holds(state, it, member=holder) for it in classes_in(state, item, found.entry))
+    if not any(it.bits & HELD_BY_CUSTODIAN for it in holds):
+        return 0
+    # Unpacked amounts can inherit only an event's hold.
+    return HELD_BY_EVENT if context.container(item).loose else HELD_BY_CUSTODIAN
+
+
 def move_to(context: EventContext, item: str, target: Place, *, shipment: int | None) -> None:
     """Moves an item to `target`, with the holds of the containers that it leaves. What `shipment`
     lists as shipped does not change, because the item did travel in it."""
     state, source = context.state, place_of(context, item)
+    if bit := quarantine_left(context, item, target.custodian):
+        place_hold(state, item, bit)
     if source.packed is not None:
         pick(context, source.packed.container, [item], is_implied=False)
     shipped = () if shipment is None else read_shipment(state, shipment).shipped

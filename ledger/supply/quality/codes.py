@@ -101,6 +101,10 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only an administrator or auditor of the manufacturer can clear a suspect item.",
             "Ask the manufacturer's quality unit to respond.",
         ),
+        "verification.own_dispute": Explanation(
+            "You cannot clear this item, because you are a party to the dispute about it.",
+            "Ask a regulator to request a verification of the item and to respond to it.",
+        ),
         "verification.unknown": Explanation("No verification has this id.", "Check the id."),
     }
 )

@@ -26,6 +26,7 @@ from ledger.schema.quality import (
 )
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
+from ledger.succession import acting_for
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import hold_amount
 from ledger.supply.naming import is_class
@@ -72,6 +73,8 @@ def report(request: Request, action: SuspectReport) -> None:
 
 def _hold(request: Request, report: SuspectEntry) -> None:
     """Puts the reported goods on quality hold, and saves `report` as the reason."""
+    if is_own_dispute(request.state, report.item):
+        return  # Another report must not hide the dispute.
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:
@@ -118,6 +121,15 @@ def is_held_as_suspect(state: EntryReader, item: str) -> bool:
         return bool(own_holds(state, item) & HELD_SUSPECT)
     entry = item_of(state, item)
     return entry is not None and bool(entry.holds & HELD_SUSPECT)
+
+
+def is_own_dispute(state: EntryReader, item: str) -> bool:
+    """Returns True if an item is on hold for a dispute to which its manufacturer is a party."""
+    reason = SUSPECT_HOLD.get(state, item)
+    if reason is None or reason.taker is None or not is_held_as_suspect(state, item):
+        return False
+    parties = [acting_for(state, it) for it in (reason.taker, reason.organization)]
+    return manufacturer_of_item(state, item, item_of(state, item)) in parties
 
 
 def suspicions_cleared(request: Request, item: str) -> int:

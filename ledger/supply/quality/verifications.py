@@ -7,10 +7,11 @@ The manufacturer is determined by the GTIN or, for a container, by its contents.
 import msgspec
 
 from chain.errors import Rejected
-from ledger.authority import is_regulator
+from ledger.authority import is_organization_suspended, is_regulator
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import ItemEntry, NumberEntry
+from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     VERIFICATION,
     VERIFICATION_OPEN,
@@ -25,7 +26,7 @@ from ledger.supply.quality.roles import (
     check_serial,
     manufacturer_of_item,
 )
-from ledger.supply.quality.suspects import clear, is_held_as_suspect, mark_suspect
+from ledger.supply.quality.suspects import clear, is_held_as_suspect, is_own_dispute, mark_suspect
 
 
 def request_verification(request: Request, action: VerificationRequest) -> None:
@@ -58,10 +59,12 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
     """Returns the member that must verify `item`, or None. `entry` is None for an unknown item.
     This is normally the manufacturer. If known goods have none among the members, or several, a
-    regulator verifies its own request, because nobody else could declare them genuine."""
+    regulator verifies its own request, because nobody else could declare them genuine. It also
+    does so if the manufacturer is a party to a dispute about them."""
     manufacturer = manufacturer_of_item(request.state, item, entry)
     is_known = entry is not None or product_of(request.state, item) is not None
-    if manufacturer is None and is_known and is_regulator(request):
+    needs_regulator = manufacturer is None or is_own_dispute(request.state, item)
+    if needs_regulator and is_known and is_regulator(request):
         return request.member
     return manufacturer
 
@@ -105,12 +108,22 @@ def _take_effect(request: Request, action: VerificationRespond, entry: Verificat
             pass
 
 
+def _must_defer(request: Request) -> bool:
+    """Returns True if the sender is not a regulator, and the consortium has one that can act."""
+    return not is_regulator(request) and any(
+        each.role == "regulator" and not is_organization_suspended(request.state, each.id)
+        for _, each in request.state.scan(ORGANIZATION.prefix, ORGANIZATION)
+    )
+
+
 def _find_genuine(request: Request, entry: VerificationEntry) -> None:
     """Handles the response `genuine` to the verification request `entry`. From an administrator or
     auditor, it closes the item's suspect reports. From other staff, it is rejected for a suspect
     item, because a valid serial number does not rule out a copy."""
     item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
+        if is_own_dispute(request.state, entry.item) and _must_defer(request):
+            raise Rejected("verification.own_dispute", "verdict")
         if _verifier(request, entry.item, item) == entry.manufacturer:
             clear(request, entry.item)
     elif is_held_as_suspect(request.state, entry.item):

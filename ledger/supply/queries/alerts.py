@@ -95,8 +95,8 @@ SupplyAlertKind = Literal[
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
   much of a lot the member has, expects, or has exported or destroyed
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
-  members that have or expect those goods, and the manufacturer see the alert. If the details end
-  with an item, the member shipped it, and no events lead from there to its next use.
+  members that have or expect those goods, the manufacturer and regulators see the alert. If the
+  details end with an item, the member shipped it, and no events lead from there to its next use.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -256,6 +256,7 @@ def _debts(view: View, after: bytes) -> Found:
             each.debtor: None
             for each in entry.debts
             if view.member in {maker, each.debtor, *parts_of(each.location)[:2]}
+            or _is_regulator(view)
         }
         alert = SupplyAlert("shipment.unbacked", lot, entry.since_ms, _details(debtors))
         yield key, (alert,) if debtors else ()
@@ -345,6 +346,7 @@ def _suspects(view: View, after: bytes) -> Found:
         if entry.taker and (found := custody_of(decoded(view.state), entry.item)):
             # The copy may be on its way to the member, or a patient there may have got it.
             ours = ours or may_hold(decoded(view.state), found.outer, view.member)
+            ours = ours or _is_regulator(view)
         if ours and is_open(view.state, entry):
             report = key[len(SUSPECT.prefix) :].hex()
             details = (entry.item, entry.organization)
@@ -370,8 +372,7 @@ def _verifications(view: View, after: bytes) -> Found:
 
 
 def _claims(view: View, after: bytes) -> Found:
-    viewer = ORGANIZATION.get(decoded(view.state), view.member)
-    is_regulator = viewer is not None and viewer.role == "regulator"
+    is_regulator = _is_regulator(view)
     for key, raw in view.state.scan(CLAIM.prefix, after):
         claim = CLAIM.decode(raw)
         kind: SupplyAlertKind = "intake.upheld" if claim.upheld else "intake.contested"
@@ -390,6 +391,11 @@ def _corrections(view: View, after: bytes) -> Found:
         lot, sender = key[len(prefix) :].decode("ascii").split("\0")
         alert = SupplyAlert("shipment.corrected", lot, CORRECTED.decode(raw).at_ms, (sender,))
         yield key, (alert,) if view.at_ms < alert.since_ms + CORRECTED_MS else ()
+
+
+def _is_regulator(view: View) -> bool:
+    viewer = ORGANIZATION.get(decoded(view.state), view.member)
+    return viewer is not None and viewer.role == "regulator"
 
 
 def _has(view: View, subject: str) -> bool:

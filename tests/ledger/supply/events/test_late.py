@@ -18,7 +18,14 @@ from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.queries.recalled import dispensings
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
-from tests.ledger.supply.quality_harness import RECALL, quarantine, recall, suspect_report
+from tests.ledger.supply.quality_harness import (
+    RECALL,
+    quarantine,
+    recall,
+    suspect_report,
+    verification_request,
+    verification_response,
+)
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
 ITEMS = {**{it: pack(it) for it in "abcd"}, "case": "urn:case", "pallet": "urn:pallet"}
@@ -381,6 +388,47 @@ def test_backdating_takes_nothing_out_of_ones_own_quarantine(
     assert all(chain.capture(*each).ok for each in story)
     assert chain.submit(f"{member}-admin", quarantine(lot())) == OK
     assert chain.capture(*late).code == ("supply.overtaken" if member == late[0] else "ok")
+
+
+@pytest.mark.parametrize(
+    ("taking", "scan"),
+    [
+        *((it, "pallet") for it in ("case a", "case", "case 2", "pallet case", "pallet")),
+        *((it, "pallet case") for it in ("case a", "case", "case 2")),
+    ],
+)
+@pytest.mark.parametrize("subject", [lot(), ITEMS["case"], ITEMS["pallet"]])
+@pytest.mark.parametrize("member", ["hospital", "regulator"])
+def test_a_quarantine_follows_goods_that_are_taken_back(
+    chain: SupplyHarness, member: str, subject: str, taking: str, scan: str
+) -> None:
+    *story, sale = begin(
+        chain,
+        "M packing pallet case, M shipping pallet W, W receiving pallet, "
+        f"W unpacking {taking}, W shipping pallet H, H receiving {scan}, "
+        f"W shipping {'2' if '2' in taking else 'a'} outside",
+    )
+    late = story.pop(3)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.submit(f"{member}-admin", quarantine(subject)) == OK
+    # Amounts cannot be unpacked from a quarantined container at all.
+    if subject == lot() or taking not in {"case", "case 2"}:
+        assert chain.capture(*late) == OK
+        assert chain.capture(*sale).code == "supply.quarantined"
+    else:
+        assert chain.capture(*late).code == "supply.quarantined"
+
+
+def test_a_manufacturer_does_not_decide_its_own_dispute(chain: SupplyHarness) -> None:
+    late, *trip = begin(chain, "M unpacking case a, M shipping case H, H receiving case")
+    assert all(chain.capture(*each).ok for each in (*trip, late))
+    for who in ("hospital", "manufacturer"):  # The second report must not hide the dispute.
+        assert chain.submit(f"{who}-admin", suspect_report(pack("a"), who)) == OK
+    seen = [it.kind for it in alerts(chain.state, "regulator", chain.timestamp_ms, 9).alerts]
+    for who, code in (("manufacturer", "verification.own_dispute"), ("regulator", "ok")):
+        assert chain.submit(f"{who}-admin", verification_request(pack("a"), who)) == OK
+        assert chain.submit(f"{who}-admin", verification_response("genuine", who)).code == code
+    assert (seen, chain.custody(pack("a")).holds) == (["suspect"], 0)
 
 
 def test_a_late_release_does_not_lift_a_later_hold(chain: SupplyHarness) -> None:

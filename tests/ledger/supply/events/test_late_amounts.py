@@ -235,6 +235,16 @@ def test_unbacked_goods_do_not_block_a_real_delivery(chain: SupplyHarness) -> No
     assert chain.capture(*extra).code == "supply.unverified"
 
 
+def test_backdated_exports_wait_until_returns_have_paid_the_debt(chain: SupplyHarness) -> None:
+    text = "H shipping 1 W, W receiving 1, " + "W shipping 1 outside, " * 9
+    delivery, receipt, *sales, back = begin(chain, f"{text}W receiving 1 returned intake")
+    assert chain.capture(*delivery) == chain.capture(*receipt) == OK
+    codes = [chain.capture(*each).code for each in reversed(sales)]
+    assert codes == ["ok"] * 3 + ["supply.unverified"] * 6
+    assert debtors(chain, "regulator") == ["wholesaler"]
+    assert [chain.capture(*each).ok for each in (back, sales[1], sales[0])] == [True, True, False]
+
+
 def test_an_overdraft_is_limited_and_reversible(chain: SupplyHarness) -> None:
     too_much, late, sale = begin(chain, "H shipping 11 P, H shipping 10 P, H shipping 10 W")
     assert chain.capture(*sale) == OK
