@@ -274,7 +274,7 @@ def _detours(view: View, after: bytes) -> Found:
             yield key, ()
             continue
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
-        is_party = view.member in {sender, event.receiver, maker}
+        is_party = view.member in {sender, event.receiver, maker} or _is_regulator(view)
         is_party = is_party or may_hold(state, found.outer, view.member)
         is_open_trip = is_party and not Timeline(state).is_bridged(item, entry.event)
         subject = found.entry.lot or item
