@@ -107,7 +107,8 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     earlier = [each for each in lines if each.at_ms <= new.at_ms]
     later = list(lines[len(earlier) :])
     if (entry := ITEM.get(context.state, container)) and entry.dated_ms > new.at_ms:
-        later += _idle_emptyings(context, container, new.at_ms, later)
+        # A refill can imply an emptying at the same time, which comes first.
+        later = _idle_emptyings(context, container, new.at_ms, later) + later
     level = inside - sum([each.change for each in later])
     if new.wanted is not None and level + new.wanted < 0:
         if context.action.may_wait or inside + new.wanted < 0:

@@ -607,3 +607,11 @@ def test_a_case_is_taken_back_without_its_scanned_packs(chain: SupplyHarness, th
     chain.state = DictState(taken)
     assert chain.declare(*late) == OK
     assert goods(chain) == before
+
+
+def test_a_late_packing_leaves_the_refill_of_a_sold_tote_alone(chain: SupplyHarness) -> None:
+    late, *rest = begin(chain, "M packing case 1, M shipping case outside, M packing case 3")
+    assert all(chain.capture(*each).ok for each in (*rest, late))
+    assert chain.ship("manufacturer", "hospital", ITEMS["case"]) == OK
+    ((_, shipment),) = items.shipments_to(chain.state, "hospital", limit=9)
+    assert [it.amount and millionths(it.amount) for it in shipment.shipped] == [3_000_000]
