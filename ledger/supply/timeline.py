@@ -5,7 +5,16 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from chain.types import DAY_MS
-from ledger.schema.goods import CONTAINER, EMPTIED, EVENT, ITEM, PACKED_ITEMS, REMARK, EventEntry
+from ledger.schema.goods import (
+    CONTAINER,
+    EMPTIED,
+    EVENT,
+    ITEM,
+    PACKED_ITEMS,
+    REMARK,
+    EmptiedEntry,
+    EventEntry,
+)
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
@@ -227,6 +236,17 @@ class Timeline:
             numbers += [it.number for it in moves if self._is_late_emptying(it.number, container)]
             self._emptyings[container] = [each for each in moves if each.number in numbers]
         return self._emptyings[container]
+
+    def left_behind(self, container: str, emptying: Move) -> tuple[int, EmptiedEntry] | None:
+        """Returns the generation of contents that stayed with a customer or a ward, and its entry,
+        if `emptying` is a refill that took `container` to have come back empty."""
+        entry = CONTAINER.get(self._state, container) if emptying.is_filling else None
+        for generation in range(entry.generation if entry else 0)[::-1][:LOOK_BACK_MAX]:
+            self._count_reads(1)
+            emptied = EMPTIED.get(self._state, container, generation)
+            if emptied is not None and emptied.event == emptying.number:
+                return generation, emptied
+        return None
 
     def _is_late_emptying(self, number: int, container: str) -> bool:
         remark = REMARK.get(self._state, number, container)

@@ -24,8 +24,14 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import past_stock
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import LOT_COST, overtaken, quarantine_left, repack
-from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.events.relocating import (
+    LOT_COST,
+    changed_contents,
+    overtaken,
+    quarantine_left,
+    repack,
+)
+from ledger.supply.holdings import ended, free_at, loose_at
 from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally
 
@@ -51,6 +57,12 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
     """Notes that the member packed `goods` at `at_ms`, or unpacked them if `sign` is -1. Returns
     the part of them by which the container's present contents change."""
     member, rest = context.organization, Tally()
+    if (
+        goods.amounts
+        and context.borrowed == container
+        and _leave_behind(context, container, goods, sign)
+    ):
+        return rest
     inside = Tally(context.container(container).loose).amounts
     for lot, count in goods.amounts.items():
         new = Filling(at_ms, member, sign * count)
@@ -61,6 +73,24 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
                 raise _not_enough(context, lot)
         rest.amounts[lot], rest.units[lot] = part, goods.units[lot]
     return rest
+
+
+def _leave_behind(context: EventContext, container: str, goods: Tally, sign: int) -> bool:
+    """Adds `goods` to the contents that later stayed with a customer or a ward, or subtracts them
+    if `sign` is -1. Returns False if the contents of `container` did not end that way."""
+    later = [it for it in context.timeline.emptyings(container) if it.at_ms > context.at_ms]
+    left = context.timeline.left_behind(container, later[0]) if later else None
+    if left is None or context.rule.effect != "pack":
+        return False
+    generation, emptied = left
+    loose = changed_contents(context, emptied.loose, goods.contents(), sign)
+    EMPTIED.put(context.state, container, generation, entry=replace(emptied, loose=loose))
+    source, target = (context.organization, ended(emptied.custodian, emptied.status))[::sign]
+    context.moves.move_loose(goods, source, target)
+    context.corrected.setdefault(context.organization, Tally()).add(goods.contents(), -sign)
+    if emptied.custodian != context.organization:
+        context.corrected.setdefault(emptied.custodian, Tally()).add(goods.contents(), sign)
+    return True
 
 
 def enter_emptying(context: EventContext, container: str) -> None:

@@ -158,7 +158,7 @@ def repack(context: EventContext, item: str, member: str, lot: str, count: int) 
     goods, sign = context.goods(lot, abs(count)), 1 if count > 0 else -1
     for name in (item, *custody(context, item).containers):
         it = context.container(name)
-        changed = partial(_changed, context, change=goods.contents(), sign=sign)
+        changed = partial(changed_contents, context, change=goods.contents(), sign=sign)
         it = replace(
             it,
             contents=changed(it.contents),
@@ -216,9 +216,10 @@ def _location(context: EventContext, place: Place) -> str:
     return in_transit(place.custodian, read_shipment(context.state, place.shipment).receiver)
 
 
-def _changed(
+def changed_contents(
     context: EventContext, contents: tuple[Content, ...], change: tuple[Content, ...], sign: int
 ) -> tuple[Content, ...]:
+    """Returns `contents` plus `sign` times `change`. Rejects an amount that is out of range."""
     tally = Tally(contents)
     tally.add(change, sign)
     context.check_lots(len(tally.classes()))
@@ -232,7 +233,7 @@ def _changed(
 def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: int = 1) -> None:
     """Adds `goods` to the shipment or export at `place`, or subtracts them if `sign` is -1."""
     state, moved = context.state, goods.contents()
-    changed = partial(_changed, context, sign=sign)
+    changed = partial(changed_contents, context, sign=sign)
     # Goods that the event's own member has sent away are no longer part of its stock.
     if place.custodian != context.organization or not (place.shipment or place.export):
         context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)

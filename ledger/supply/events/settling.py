@@ -111,14 +111,11 @@ def _overtaking_refills(context: EventContext) -> Iterator[tuple[str, int]]:
     if not is_return or not action.binding or action.declares_error or action.vouched:
         return
     for item in context.unsettled:
-        count = len(timeline.after(item, -1))
-        for generation in range(context.container(item).generation)[::-1][:count]:
-            emptied = EMPTIED.get(context.state, item, generation)
-            if emptied is None or emptied.status == "active":
-                continue
-            for refill in timeline.emptyings(item):
-                if refill.number == emptied.event and _follows_return(context, item, refill):
-                    yield item, generation
+        for refill in timeline.emptyings(item):
+            if _follows_return(context, item, refill) and (
+                left := timeline.left_behind(item, refill)
+            ):
+                yield item, left[0]
 
 
 def _follows_return(context: EventContext, container: str, refill: Move) -> bool:
@@ -197,6 +194,16 @@ def _destination(context: EventContext, item: str) -> Place | None:
         return None if stays else place_in(context, packed_in(context, name))
     if last is None or last.status != "active":
         return None
+    if course.end.container and (left := context.timeline.left_behind(course.end.container, last)):
+        return Place(last.member, status=left[1].status)
+    return _loose_destination(context, item, course, last)
+
+
+def _loose_destination(
+    context: EventContext, item: str, course: Course, last: Move
+) -> Place | None:
+    """Returns the destination of an item that the move `last` leaves in no container."""
+    found = custody(context, item)
     if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     receipts = context.container(item).receipts if last.effect == "ship" else ()
@@ -243,6 +250,11 @@ def unsettle(context: EventContext, number: int) -> None:
         if was.packed is not None:
             involved += (was.packed.container, *custody(context, was.packed.container).containers)
         if all(is_untouched(context, number, each) for each in involved):
+            entry = context.known(was.item)
+            if entry.status != "active" and context.rule.effect == "pack":
+                # The late packing has left the item with a customer or a ward.
+                gone = Place(entry.custodian, status=entry.status)
+                relocate(context, was.item, gone, Place(entry.custodian))
             target = Place(was.custodian, was.shipment)
             target = place_in(context, was.packed) if was.packed else target
             move_to(context, was.item, target, shipment=None if was.packed else was.shipment)

@@ -615,3 +615,25 @@ def test_a_late_packing_leaves_the_refill_of_a_sold_tote_alone(chain: SupplyHarn
     assert chain.ship("manufacturer", "hospital", ITEMS["case"]) == OK
     ((_, shipment),) = items.shipments_to(chain.state, "hospital", limit=9)
     assert [it.amount and millionths(it.amount) for it in shipment.shipped] == [3_000_000]
+
+
+@pytest.mark.parametrize(
+    "trip",
+    [
+        "M shipping case outside, M packing case 3",
+        "M shipping case 3 H, H receiving case 3, H dispensing case, H packing case 3",
+    ],
+)
+def test_late_contents_left_with_a_tote_that_came_back_empty(
+    chain: SupplyHarness, trip: str
+) -> None:
+    late, *rest = story = begin(chain, f"M packing case c 1, {trip}")
+    start = dict(chain.state.scan(b""))
+    assert all(chain.capture(*each).ok for each in story)
+    expected, chain.state = goods(chain)[:3], DictState(start)
+    assert all(chain.capture(*each).ok for each in rest)
+    before = goods(chain)[:3]
+    assert chain.capture(*late) == OK
+    assert goods(chain)[:3] == expected
+    assert chain.declare(*late) == OK
+    assert goods(chain)[:3] == before
