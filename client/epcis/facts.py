@@ -9,6 +9,7 @@ replaced by an HMAC that reveals nothing without the key.
 
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 from fractions import Fraction
@@ -138,6 +139,9 @@ def capture_of(
     if action.step == "void_shipping":
         shipper = or_default(lambda: _member_among(event.sources, parties), None)
         action = replace(action, shipper=shipper)
+    elif quantities and action.step in {"receiving", "accepting"}:
+        with suppress(InvalidMessage):  # One receipt can cover several senders' deliveries.
+            action = replace(action, shipper=_member_among(event.sources, parties))
     is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
     action = replace(action, readings=_readings(event, is_optional=is_optional))
     is_report = bool(action.readings) or verdict_of(action) == "hold"

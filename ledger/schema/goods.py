@@ -183,7 +183,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
     A `heavy` event weighs more, and may therefore move more lots and search more containers.
-    `shipper` is the member whose shipment the event voids. `despite_hold` admits that goods on
+    `shipper` is the member whose goods are received or voided. `despite_hold` admits that goods on
     quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
     says that the sender has items which another member's late event took, and makes them suspect.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
@@ -536,6 +536,7 @@ class RemarkEntry(Record, frozen=True):
     """Why an event in an item's history did not simply move the item.
 
     - `unnamed`: the event only implied a step for it, such as opening it
+    - `retracted`: a late event has shown that such a step did not happen
     - `repeated`: the event said what the ledger already knew
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
@@ -543,7 +544,7 @@ class RemarkEntry(Record, frozen=True):
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     """
 
-    kind: Literal["unnamed", "repeated", "passed", "borrowed", "emptied", "taken"]
+    kind: Literal["unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "taken"]
     custodian: MemberId | None = None
     packed: Packed | None = None
 

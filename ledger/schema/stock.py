@@ -87,6 +87,16 @@ class Draw(Record, frozen=True):
     shipment: Unsigned = 0
 
 
+class Loan(Record, frozen=True):
+    """`count` millionths that a member was thought to have taken out of a container at `at_ms`,
+    although `lender` had unpacked them before. The lender's card loses them at `booked_ms`."""
+
+    at_ms: Milliseconds
+    count: Unsigned
+    lender: _Location
+    booked_ms: Milliseconds
+
+
 class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
@@ -98,6 +108,7 @@ class CardEntry(Record, frozen=True):
     unverified: Unsigned
     barred: Unsigned = 0
     draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
+    loans: Annotated[tuple[Loan, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 
 class BlockedEntry(Record, frozen=True):
@@ -148,6 +159,18 @@ class FillingsEntry(Record, frozen=True):
     """The latest fillings of one container with one lot, in event time order."""
 
     lines: Annotated[tuple[Filling, ...], Meta(max_length=FILLINGS_MAX)]
+
+
+class FilledEntry(Record, frozen=True):
+    """A container that has held an amount of a lot."""
+
+    container: Item
+
+
+class CountedEntry(Record, frozen=True):
+    """The event time of a member's latest count of any lot."""
+
+    at_ms: Milliseconds
 
 
 class PackedChange(Record, frozen=True):
@@ -212,10 +235,14 @@ CORRECTED: Final = Table(
     "corrected/", CorrectedEntry, terminated("member") + terminated("class") + text("sender")
 )
 """The lots of each member that other members have changed with late events."""
+COUNTED: Final = Table("counted/", CountedEntry, text("member"))
+"""When each member last counted its stock."""
 DEBTS: Final = MeteredTable("debts/", DebtsEntry, text("class"), lambda it: len(it.debts))
 """What members have shipped of each lot in late events, and have yet to get back."""
 DRAWN: Final = Table("drawn/", DrawnEntry, text("container"))
 """The lots whose stock cards may have draws on each container."""
+FILLED: Final = Table("filled/", FilledEntry, terminated("class") + text("container"))
+"""The containers that each lot has been packed into without serial numbers."""
 FILLINGS: Final = MeteredTable(
     "fillings/",
     FillingsEntry,

@@ -194,9 +194,9 @@ def post(
         raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
     draws = tuple([each for each in card.draws if each.at_ms > opening.at_ms])
-    card = CardEntry(
-        opening, card.lines[-CARD_LINES_MAX:], card.lost - found, unverified, card.barred, draws
-    )
+    loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
+    lines = card.lines[-CARD_LINES_MAX:]
+    card = CardEntry(opening, lines, card.lost - found, unverified, card.barred, draws, loans)
     _check_range(card)
     CARD.put(state, member, lot, entry=card)
 

@@ -68,6 +68,11 @@ class Debts:
             entry = DebtsEntry(self._before.since_ms, self._due_ms, debts)
             DEBTS.put(self._state, self._lot, entry=entry if debts else None)
 
+    def relieved(self) -> list[str]:
+        """Returns the members that have fewer unbacked goods after `settle`."""
+        paid = (it for it in self._before.debts if self._debts[it.debtor, it.location] < it.count)
+        return [it.location for it in paid if it.location == _owner(it.location)]
+
     def _follow(self, source: str) -> None:
         """Moves the unbacked goods that no longer fit at `source` to where the event put goods."""
         here = [key for key in self._debts if key[1] == source]
@@ -83,11 +88,11 @@ class Debts:
                 excess -= part
         # Goods that cancel a member's unverified surplus arrive without raising its stock.
         sender, receiver, _ = parts_of(source)
-        if source != sender:
-            for (debtor, _), part in self._take(here, excess):
-                self._debts[
-                    debtor, receiver if receiver and receiver in self._changes else sender
-                ] += part
+        heirs = [receiver if receiver and receiver in self._changes else sender]
+        if source == sender:  # A late event has moved them straight to another member.
+            heirs = [it for it, gain in self._changes.items() if gain >= 0 and it == _owner(it)]
+        for (debtor, _), part in self._take(here, excess) if heirs else ():
+            self._debts[debtor, heirs[0]] += part
 
     def _balance(self, member: str, *, may_borrow: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""

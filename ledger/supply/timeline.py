@@ -17,7 +17,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
-from ledger.supply.events.steps import RETURNED, Effect, is_export, rule_of
+from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import NO_HISTORY, latest
 
 LATE_MS: Final = 3 * DAY_MS
@@ -172,6 +172,16 @@ class Timeline:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
         return self.has_later(item, at_ms, lambda it: rule_of(it).effect == "observe")
 
+    def is_stored(self, item: str, member: str, from_ms: int, until_ms: int) -> bool:
+        """Returns True if `member` saw, or may have seen, `item` in its stock during a period."""
+        return self.has_later(
+            item,
+            from_ms,
+            lambda it: (
+                it.step in IN_STOCK and it.organization == member and time_of(it) <= until_ms
+            ),
+        )
+
     def has_later(self, item: str, at_ms: int, matches: Callable[[EventEntry], bool]) -> bool:
         """Returns True if `item` has, or may have, an event after `at_ms` that `matches`."""
         entry = ITEM.get(self._state, item)
@@ -284,7 +294,7 @@ class Timeline:
         is_guess = kind == "unnamed"
         if is_child:
             effect = _LIKE_PACKING.get(effect, effect)
-        if effect in ("observe", "attach", "detach"):
+        if effect in ("observe", "attach", "detach") or kind == "retracted":
             return None
         if is_child and effect not in ("pack", "unpack") and not is_guess:
             return None

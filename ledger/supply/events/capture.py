@@ -35,6 +35,7 @@ from ledger.supply.events import (
     observing,
     packing,
     receiving,
+    recounting,
     settling,
     shipping,
     transforming,
@@ -118,7 +119,19 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     settling.settle(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
+    _review_amounts(context)
     note_corrections(context)
+
+
+def _review_amounts(context: EventContext) -> None:
+    """Corrects the counts and draws that depend on containers' histories, and on each other."""
+    if not context.action.binding:
+        return
+    recounting.recount(context)
+    if (context.drawing or context.refilled) and not context.action.declares_error:
+        draws.put_back_spare(context)
+        draws.close_refilled(context)
+        recounting.recount(context)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
@@ -190,6 +203,7 @@ def apply_event(context: EventContext) -> int | None:
             measure(context)
         hold_unmatched(context)
         vouching.take_container(context)
+        draws.yield_to_unpacking(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

@@ -4,12 +4,13 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import HOLDING, LOT
-from ledger.schema.stock import CardEntry, CardLine
+from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.implied import unpack_loss
+from ledger.supply.events.recounting import date_containers
 from ledger.supply.holdings import has_goods
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.usage import PIECE
@@ -20,7 +21,9 @@ def count(context: EventContext) -> None:
     state, member, action = context.state, context.organization, context.action
     for index, quantity in enumerate(action.quantities):
         name, field, at_ms = quantity.item_class, f"quantities[{index}]", action.event_time_ms
-        lot, card = LOT.get(state, name), cards.card_of(state, member, name)
+        if not (action.declares_error or _is_expected(context, quantity)):
+            date_containers(context, member, name, at_ms)
+        lot, card = LOT.get(state, name), context.card(member, name)
         if lot is None or not (card.lines or has_goods(state, name, member)):
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:
@@ -29,11 +32,21 @@ def count(context: EventContext) -> None:
         if action.declares_error:
             lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
+            context.recounts[member, name] = None
         else:
+            latest = COUNTED.get(state, member) or CountedEntry(0)
+            COUNTED.put(state, member, entry=CountedEntry(max(latest.at_ms, at_ms)))
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
             unpack_loss(context, name, lot.unit or "")
             context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.
     context.settle()
+
+
+def _is_expected(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if a count agrees with the stock card, and no container has moved since."""
+    card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
+    agrees = cards.balance_at(card, at_ms).stock == millionths(quantity.amount)
+    return agrees and not any(it.packed for it in card.lines if it.at_ms > at_ms)
 
 
 def _counted(

@@ -5,10 +5,12 @@ If an event needs more than the unpacked stock, the ledger *draws* on a containe
 container had already left.
 """
 
+from itertools import islice
+
 from msgspec.structs import replace
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM
-from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling
+from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM, REMARK, SHIPMENT, RemarkEntry
+from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import class_holds
@@ -16,12 +18,16 @@ from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import return_implied
+from ledger.supply.events.relocating import Place, move_to, packed_in, place_in
+from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.packed_amounts import containers_at, update_index
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import Move
 
 
-def note_draw(context: EventContext, lot: str, draw: Draw) -> None:
-    """Remembers a draw by the event's member."""
-    state, member = context.state, context.organization
-    card = context.card(member, lot)
+def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:
+    """Remembers a draw by a member."""
+    state, card = context.state, context.card(member, lot)
     context.cards[member, lot] = replace(card, draws=(*card.draws[1 - DRAWS_MAX :], draw))
     if draw.container is not None:
         for item in (draw.container, *custody(context, draw.container).containers):
@@ -48,13 +54,34 @@ def yield_to_unpacking(context: EventContext) -> None:
     member, container = context.organization, context.action.parent
     if context.rule.effect != "unpack" or container is None:
         return
+    for lot in (DRAWN.get(context.state, container) or DrawnEntry(())).lots:
+        _yield_later(context, container, lot)
     for quantity in context.action.quantities:
         lot, wanted = quantity.item_class, millionths(quantity.amount)
         card = context.card(member, lot)
         for draw in card.draws[::-1]:
             if draw.container == container and draw.at_ms <= context.at_ms < card.lines[-1].at_ms:
-                short = wanted - fillings.level_at(context, container, lot)
+                short = wanted - fillings.level_at(context, container, lot, context.at_ms)
                 _put_back(context, member, lot, draw, short)
+
+
+def _yield_later(context: EventContext, container: str, lot: str) -> None:
+    """Puts back the later draws on a container that its late unpacking replaces."""
+    action, member = context.action, context.organization
+    if _has_held(context, member, lot):
+        return
+    left = sum([millionths(it.amount) for it in action.quantities if it.item_class == lot])
+    if not (action.items or action.quantities):
+        left = fillings.level_at(context, container, lot, context.at_ms)
+    for draw in context.card(member, lot).draws:
+        if draw.container == container and draw.at_ms > context.at_ms:
+            _put_back(context, member, lot, draw, left)
+            left -= draw.count
+
+
+def _has_held(context: EventContext, member: str, lot: str) -> bool:
+    """Returns True if a member has unpacked goods on hold, which a correction must not move."""
+    return free_at(context.state, lot, member) < loose_at(context.state, lot, member)
 
 
 def put_back_spare(context: EventContext) -> None:
@@ -63,8 +90,28 @@ def put_back_spare(context: EventContext) -> None:
         (member, lot), _ = context.drawing.popitem()
         if class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN:
             continue  # The goods would leave the member's quarantine.
+        for loan in () if _has_held(context, member, lot) else context.card(member, lot).loans:
+            _draw_instead(context, member, lot, loan)
+            spare = cards.spare_since(context.state, member, lot, loan.at_ms)
+            fillings.repay(context, member, lot, loan, spare)
+            context.settle()
         for draw in context.card(member, lot).draws[::-1]:
             _put_back(context, member, lot, draw, _spare(context, member, lot, draw))
+
+
+def _draw_instead(context: EventContext, member: str, lot: str, loan: Loan) -> None:
+    """Draws what a member needs to repay a loan from containers that it had at the time."""
+    update_index(context.state)
+    for container, _ in list(islice(containers_at(context.state, lot, member), DRAWS_MAX)):
+        last, _ = context.timeline.locate(container, loan.at_ms)
+        spare = cards.spare_since(context.state, member, lot, loan.at_ms)
+        if spare < 0 or last is None or last.holder != member or custody(context, container).holds:
+            continue
+        times = [max(it.at_ms, loan.at_ms) for it in fillings.fillings_of(context, container, lot)]
+        levels = [fillings.level_at(context, container, lot, it) for it in (loan.at_ms, *times)]
+        if (count := min(loan.count - spare, *levels)) > 0:
+            note_draw(context, member, lot, Draw(loan.at_ms, count, container))
+            fillings.change(context, container, lot, Filling(loan.at_ms, member, -count))
 
 
 def _spare(context: EventContext, member: str, lot: str, draw: Draw) -> int:
@@ -96,3 +143,61 @@ def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: i
         return_implied(context, lot, replace(draw, count=count))
     else:
         fillings.change(context, draw.container, lot, Filling(draw.at_ms, member, count))
+        context.refilled[draw.container] = None
+
+
+def close_refilled(context: EventContext) -> None:
+    """Returns containers to their pallets and shipments, if only draws that have been put back
+    took them from there. The event must have been stored."""
+    timeline = context.timeline
+    for container in context.refilled:
+        last, around = timeline.locate(container, context.now_ms)
+        if last is None or last.status != "active":
+            continue
+        outer, member = None, custody(context, container).custodian
+        for item in (*reversed(around), container):
+            if _is_intact(context, item, member):
+                _close(context, item, outer, last)
+            outer = item
+
+
+def _is_intact(context: EventContext, item: str, member: str) -> bool:
+    """Returns True if `member` was assumed to have opened `item`, and nothing shows that now."""
+    found, inside = custody(context, item), context.container(item)
+    openings = [it for it in context.timeline.openings(item, 0) if it.member == member]
+    place = found.custodian, found.shipment, found.status, found.containers
+    if not openings or place != (member, None, "active", ()) or found.holds or inside.held:
+        return False
+    since_ms = max(openings, key=lambda it: it.number).at_ms
+    for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
+        draws = context.card(member, lot).draws
+        if any(it.container == item for it in draws):
+            return False
+    # The member may have taken out packs with serial numbers, which leaves no draw.
+    before, after = (context.timeline.contents(item, it) for it in (since_ms - 1, context.now_ms))
+    is_full = before is not None and set(before) <= set(after or ())
+    return is_full and not context.timeline.is_observed(item, since_ms)
+
+
+def _close(context: EventContext, item: str, outer: str | None, last: Move) -> None:
+    """Retracts the implied openings of `item`. It belongs in `outer`, or where `last` left it."""
+    member = custody(context, item).custodian
+    for opening in context.timeline.openings(item, 0):
+        if opening.member == member:
+            REMARK.put(context.state, opening.number, item, entry=RemarkEntry("retracted"))
+    context.timeline.refresh()
+    if outer is not None:
+        place = place_in(context, packed_in(context, outer))
+    elif last.holder == member and SHIPMENT.get(context.state, last.number):
+        place = Place(last.member, last.number)
+    else:
+        return
+    amounts = Tally(context.container(item).contents).amounts if place.shipment else {}
+    for lot, count in amounts.items():  # The arrival and its reversal cancel out on the card.
+        context.cards[member, lot] = cards.with_receipt(
+            context.card(member, lot), context.action.event_time_ms, count, is_packed=True
+        )
+    corrected, is_same_trip = context.corrected, last.holder == member
+    context.corrected = {} if is_same_trip else corrected  # Its sender needs no alert.
+    move_to(context, item, place, shipment=place.shipment if is_same_trip else None)
+    context.corrected = corrected

@@ -99,6 +99,8 @@ class EventContext:
         "organization",
         "overdrawn",
         "passed",
+        "recounts",
+        "refilled",
         "request",
         "rule",
         "shipment",
@@ -148,6 +150,10 @@ class EventContext:
         """The lots that the event has moved, and of which the member has an unverified amount."""
         self.drawing: dict[tuple[str, str], None] = {}
         """The (member, lot) of each card that has draws, and whose past the event has changed."""
+        self.recounts: dict[tuple[str, str], None] = {}
+        """The (member, lot) of each card that the event has changed before a count."""
+        self.refilled: dict[str, None] = {}
+        """The containers into which the event has put back a draw."""
         self.is_held = False
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
@@ -469,7 +475,7 @@ class EventContext:
             is_implied = not (is_reported or self.action.declares_error)
             line = CardLine(at_ms, count, packed=count - loose)
             if is_implied and count > 0:
-                return replace(line, implied=max(loose, 0), carried=max(count - loose, 0))
+                return replace(line, carried=max(count - loose, 0))
             return line
         if status == "dispensed" and self.action.step != "retail_selling":
             return CardLine(at_ms, dispensed=count)
@@ -497,8 +503,11 @@ class EventContext:
             changes.setdefault(lot, {})[member] = 0
             if is_own and cards.card_of(self.state, member, lot).unverified:
                 self.overdrawn[lot] = None
-            if card.draws and card.lines[-1].at_ms > self.action.event_time_ms:
+            if (card.draws or card.loans) and card.lines[-1].at_ms > self.action.event_time_ms:
                 self.drawing[member, lot] = None
+            since_ms = min(at_ms or self.at_ms, self.at_ms)
+            if any(it.counted is not None and it.at_ms > since_ms for it in card.lines):
+                self.recounts[member, lot] = None
             if had >= 0:
                 borrowers[lot] = member
         self.cards.clear()
@@ -516,7 +525,9 @@ class EventContext:
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes.setdefault(lot, {})[location] = count
         for lot, gains in changes.items():
-            Debts(self.state, lot, gains, self.at_ms, self.now_ms).settle(borrowers.get(lot))
+            debts = Debts(self.state, lot, gains, self.at_ms, self.now_ms)
+            debts.settle(borrowers.get(lot))
+            self.drawing |= {(member, lot): None for member in debts.relieved()}
         self._note_named_doses()
         self.moves = Moves()
 

@@ -13,11 +13,15 @@ from chain.errors import Rejected
 from ledger.schema.goods import EMPTIED, ITEM
 from ledger.schema.stock import (
     DRAWN,
+    DRAWS_MAX,
+    FILLED,
     FILLINGS,
     FILLINGS_MAX,
     CardLine,
+    FilledEntry,
     Filling,
     FillingsEntry,
+    Loan,
     PackedChange,
 )
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -47,9 +51,9 @@ def latest_ms(context: EventContext, container: str, lot: str) -> int:
     return max([context.at_ms, *(it.at_ms for it in fillings_of(context, container, lot))])
 
 
-def level_at(context: EventContext, container: str, lot: str) -> int:
-    """Returns how much of a lot was directly in `container` at the time of the event."""
-    later = [it.change for it in fillings_of(context, container, lot) if it.at_ms > context.at_ms]
+def level_at(context: EventContext, container: str, lot: str, at_ms: int) -> int:
+    """Returns how much of a lot was directly in `container` at `at_ms`."""
+    later = [it.change for it in fillings_of(context, container, lot) if it.at_ms > at_ms]
     return Tally(context.container(container).loose).amounts.get(lot, 0) - sum(later)
 
 
@@ -71,6 +75,8 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
             had = past_stock(context.card(member, lot), at_ms)
             if count > max(had, loose_at(context.state, lot, member)):
                 raise _not_enough(context, lot)
+        if sign > 0:
+            FILLED.put(context.state, lot, container, entry=FilledEntry(container))
         rest.amounts[lot], rest.units[lot] = part, goods.units[lot]
     return rest
 
@@ -195,11 +201,46 @@ def _correct(
     if line.member == new.member:
         return
     if gain < 0 and (line.wanted is not None or free_at(state, lot, line.member) < -gain):
-        raise overtaken()  # The other member has counted these goods, or has used them.
+        _lend(context, container, lot, line, Loan(line.at_ms, -gain, new.member, context.now_ms))
+    left = gain
+    for loan in context.card(line.member, lot).loans:
+        if (loan.at_ms, loan.lender) == (line.at_ms, new.member):
+            repay(context, line.member, lot, loan, left)
+            left -= loan.count
     context.moves.move_loose(goods, new.member, line.member)
     for member, count in ((new.member, -gain), (line.member, gain)):
         amounts = context.corrected.setdefault(member, Tally()).amounts
         amounts[lot] = amounts.get(lot, 0) + count
+
+
+def _lend(context: EventContext, container: str, lot: str, line: Filling, loan: Loan) -> None:
+    """Lets a member keep goods that it has used, until a late event shows where it got them. That
+    event may depend on the lender's, so the lender loses them only now, and can overdraw them."""
+    card = context.card(line.member, lot)
+    drawn = [it.count for it in card.draws if (it.container, it.at_ms) == (container, line.at_ms)]
+    is_counted = line.wanted is not None and sum(drawn) < loan.count
+    if is_counted or context.action.declares_error or len(card.loans) == DRAWS_MAX:
+        raise overtaken()
+    context.cards[line.member, lot] = replace(card, loans=(*card.loans, loan))
+    _book(context, line.member, lot, loan, loan.count)
+
+
+def repay(context: EventContext, member: str, lot: str, loan: Loan, count: int) -> None:
+    """Gives up to `count` of a member's loan back to the lender."""
+    card, count = context.card(member, lot), min(count, loan.count)
+    if count > 0 and loan in card.loans:
+        loans = [*card.loans, replace(loan, count=loan.count - count)]
+        loans.remove(loan)
+        context.cards[member, lot] = replace(card, loans=tuple([it for it in loans if it.count]))
+        _book(context, member, lot, loan, -count)
+
+
+def _book(context: EventContext, member: str, lot: str, loan: Loan, count: int) -> None:
+    """Moves `count` from the lender to `member`, and dates that on their cards."""
+    context.moves.move_loose(context.goods(lot, count), loan.lender, member)
+    for who, at_ms, gain in ((member, loan.at_ms, count), (loan.lender, loan.booked_ms, -count)):
+        context.note(who, lot, CardLine(context.action.event_time_ms, -gain))
+        context.note(who, lot, CardLine(at_ms, gain))
 
 
 def _date_trips(

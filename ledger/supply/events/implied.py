@@ -42,7 +42,7 @@ from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.events.steps import RETURNED, is_export
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -56,8 +56,6 @@ from ledger.supply.usage import measures
 _OPEN_VIAL_MS: Final = 28 * DAY_MS
 """How long an opened multiple-dose vial may be used (USP <797>). A later use suggests a clone."""
 _ARRIVING: Final = ("receive", "accept", "void")
-_IN_STOCK: Final = ("picking", "stocking", "storing")
-"""The business steps of observations that imply that the goods have been received."""
 _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
 """The kinds of event whose goods without serial numbers must be unpacked and in stock."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
@@ -80,7 +78,6 @@ def imply(context: EventContext) -> None:
     if effect in _TAKING:
         for item in context.named():
             draws.refill(context, item)
-    draws.yield_to_unpacking(context)
     if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
     return_by_lot(context)
@@ -163,7 +160,7 @@ def _may_imply(context: EventContext) -> bool:
     if effect == "commission":
         return not action.vouched  # An intake has its own rules for known items.
     if effect == "observe":
-        return action.step in _IN_STOCK and context.verdict != "hold"
+        return action.step in IN_STOCK and context.verdict != "hold"
     # Taking a logger off a case says nothing about where the case is.
     return effect != "detach" or bool(action.items or action.quantities or not action.devices)
 
@@ -464,6 +461,8 @@ class _Amounts:
             found = custody(self._context, item)
             if not self._named.isdisjoint((item, *found.containers)):
                 continue
+            if found.shipment and self._is_shipped_later(found):
+                continue
             if found.holds:
                 held.append(item)
                 continue
@@ -472,6 +471,12 @@ class _Amounts:
             if lack <= 0:
                 break
         return free if self._later_ms else free + held
+
+    def _is_shipped_later(self, found: Custody) -> bool:
+        """Returns True if the event can wait, and the container had yet to leave its sender."""
+        context = self._context
+        later = context.timeline.after(found.outermost, context.at_ms)
+        return context.action.may_wait and any(it.number == found.shipment for it in later)
 
     def unpack(self, quantity: ClassQuantity, place: str) -> None:
         context, name = self._context, quantity.item_class
@@ -485,7 +490,7 @@ class _Amounts:
             for each in (container, *found.containers):
                 check_reporting_gap(context, each)
             at_ms = max(self._later_ms or 0, fillings.latest_ms(context, container, name))
-            draws.note_draw(context, name, Draw(at_ms, count, container))
+            draws.note_draw(context, context.organization, name, Draw(at_ms, count, container))
             if found.containers and not (found.shipment or custody(context, container).holds):
                 # The case stays on its pallet, in case the draw has to be put back.
                 fillings.change(context, container, name, Filling(at_ms, place, -count))
@@ -515,7 +520,7 @@ class _Amounts:
         taken = arrivals.take_implied(quantity, lack)
         for number, count in arrivals.drawn(quantity.item_class).items():
             draw = Draw(context.action.event_time_ms, count, None, number)
-            draws.note_draw(context, quantity.item_class, draw)
+            draws.note_draw(context, context.organization, quantity.item_class, draw)
         self._shipments += len(arrivals.shipments())
         context.check_lots(self._shipments)
         arrivals.close()

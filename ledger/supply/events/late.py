@@ -23,8 +23,9 @@ from ledger.schema.goods import (
     SettledEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.amounts import millionths
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.fillings import empty_late
+from ledger.supply.events.fillings import empty_late, level_at
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     ITEM_COST,
@@ -168,13 +169,18 @@ class Late:
             return
         there, here = place_of(context, parent), Place(self._member)
         lent = self._holds_around(parent) if self._effect == "unpack" else 0
-        relocate(context, parent, there, here)
+        # Book only the difference, because the holder may be unable to part with all the contents.
+        # Blocked goods have to be counted step by step.
+        is_blocked = lent or custody(context, parent).holds or context.container(parent).held
+        settles = bool(is_blocked or context.action.items)
+        relocate(context, parent, there, here, settles=settles)
         if lent:
             place_hold(context.state, parent, lent)
         yield
         if lent:
             lift_hold(context.state, parent, lent)
-        relocate(context, parent, here, there)
+        relocate(context, parent, here, there, settles=settles)
+        context.settle()
 
     def _holds_around(self, parent: str) -> int:
         """Returns the holds, other than its own, that goods inherit when they leave `parent`."""
@@ -198,8 +204,9 @@ class Late:
         )
         first = min(self._timeline.after(parent, -1), key=lambda it: it.number)
         is_foreign = first in later and first.member != self._member
-        if is_foreign and self._effect == "unpack" and context.action.quantities:
-            raise overtaken()  # Only the member's own word shows that it ever had this container.
+        for each in context.action.quantities if is_foreign and self._effect == "unpack" else ():
+            if millionths(each.amount) > level_at(context, parent, each.item_class, context.at_ms):
+                raise overtaken()  # Only the member's word shows that it ever had this container.
         is_reused = any(it.is_filling or it in self._timeline.emptyings(parent) for it in later)
         is_reused = is_reused or any(it.effect == "unpack" for it in later)
         if is_reused and not is_listed:

@@ -119,6 +119,10 @@ class Arrivals:
         self._arrivals: dict[int, _Arrival] = {}
         self._confirms = False
         self._lots_read = 0
+        shipper = context.action.shipper
+        self._shipper = (
+            None if shipper == context.organization or context.action.vouched else shipper
+        )
 
     def take(self, item: str) -> None:
         """Marks one shipped item as arrived, and gives its receiver or its sender custody of it."""
@@ -157,15 +161,36 @@ class Arrivals:
             if left and restock is not None and restock.is_return:
                 may_draw = restock.may_be_shipped
                 if may_draw:
-                    left -= self._draw(receiver, item_class, left, only_returns=True)
+                    left -= self._draw(receiver, item_class, left, self._shipper, only_returns=True)
                 left -= restock.take_amount(item_class, left, quantity.amount.unit)
                 may_draw = may_draw and not restock.may_await_dispensing
+            if left and may_draw and not self._returning:
+                left -= self._take_from_shipper(quantity, left)
+                may_draw = not (self._shipper and self._context.action.may_wait)
             if left and may_draw:
                 left -= self._confirm_later(quantity, left)
             if left and may_draw:
                 left -= self._draw(receiver, item_class, left)
             if left and not (may_draw and self._confirm(quantity, left)):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
+
+    def _take_from_shipper(self, quantity: ClassQuantity, wanted: int) -> int:
+        """Receives up to `wanted` from the sender that the event names, and returns how much."""
+        context, lot = self._context, quantity.item_class
+        if self._shipper is None:
+            return 0
+        draws = [it for it in context.card(context.organization, lot).draws if it.container is None]
+        senders = [read_shipment(context.state, it.shipment).sender for it in draws]
+        # Implied arrivals from other senders are not this receipt's to confirm.
+        others = sum(
+            [it.count for it, by in zip(draws, senders, strict=True) if by != self._shipper]
+        )
+        own = sum([it.count for it in draws]) - others
+        implied = max(own, self._unconfirmed(quantity) - others)
+        early = self._confirm_later(quantity, min(wanted, implied)) if not others else 0
+        found = early + self._draw(context.organization, lot, wanted - early, self._shipper)
+        rest = min(wanted - found, implied - early)
+        return found + rest if rest and self._confirm(quantity, rest) else found
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
         """Receives up to `wanted` millionths of a unit of a lot as an implied step, because an
@@ -174,6 +199,8 @@ class Arrivals:
         if amount := amount_of(found, quantity.amount.unit):
             taken.add_amount(quantity.item_class, amount)
             self._set_unconfirmed(quantity, self._unconfirmed(quantity) + found)
+            line = CardLine(self._context.action.event_time_ms, implied=found)
+            self._context.note(self._context.organization, quantity.item_class, line)
         return taken
 
     def drawn(self, lot: str) -> dict[int, int]:
@@ -214,16 +241,23 @@ class Arrivals:
         UNCONFIRMED.put(context.state, context.organization, quantity.item_class, entry=entry)
 
     def _draw(
-        self, receiver: str, item_class: str, wanted: int, *, only_returns: bool = False
+        self,
+        receiver: str,
+        item_class: str,
+        wanted: int,
+        sender: str | None = None,
+        *,
+        only_returns: bool = False,
     ) -> int:
         """Deducts up to `wanted` millionths of a unit of a lot from the shipments in transit to
         `receiver`, oldest first, and returns the amount deducted. With `only_returns`, it skips
-        shipments that are not marked as returns."""
+        shipments that are not marked as returns. With `sender`, it skips those of other members."""
         state, found = self._context.state, 0
-        sender = self._context.action.shipper or self._context.organization
-        route = in_transit(sender, receiver) if self._returning else receiver
+        if self._returning:
+            sender = self._context.action.shipper or self._context.organization
+        route = receiver if sender is None else in_transit(sender, receiver)
         prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
-        for key, entry in state.scan(prefix, SHIPMENT_LOOSE):
+        for key, entry in state.scan(prefix, SHIPMENT_LOOSE) if wanted else ():
             self._lots_read += 1
             self._context.check_lots(self._lots_read)
             number = int.from_bytes(key[len(prefix) :], "big")

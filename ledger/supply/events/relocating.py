@@ -113,15 +113,19 @@ def move_to(context: EventContext, item: str, target: Place, *, shipment: int | 
         write_shipment(state, shipment, replace(read_shipment(state, shipment), shipped=shipped))
 
 
-def relocate(context: EventContext, item: str, source: Place, target: Place) -> None:
-    """Moves `item` and its contents from `source`, where it is now, to `target`."""
+def relocate(
+    context: EventContext, item: str, source: Place, target: Place, *, settles: bool = True
+) -> None:
+    """Moves `item` and its contents from `source`, where it is now, to `target`. Unless it
+    `settles`, the caller must save the stock movements."""
     if target.packed and custody(context, target.packed.container).outermost == item:
         raise overtaken()  # The item would contain itself.
     entry, goods = context.known(item), Tally()
     context.tally(item, entry, goods)
     assert context.state.meter is not None, "only events move goods"
     context.state.meter.spend(LOT_COST * (len(goods.classes()) + 1))
-    context.settle()
+    if settles:
+        context.settle()
     if source.packed:
         around = custody(context, source.packed.container)
         count_inside(context, around, [(item, entry)], -1)
@@ -131,7 +135,8 @@ def relocate(context: EventContext, item: str, source: Place, target: Place) -> 
             count_blocked(context.state, source.custodian, goods.contents(), -1)
     _count(context, source, goods, -1)
     context.moves.carry(goods, _location(context, source), _location(context, target))
-    context.settle()
+    if settles:
+        context.settle()
     _count(context, target, goods, 1)
     entry = replace(entry, custodian=target.custodian, shipment=target.shipment)
     entry = replace(

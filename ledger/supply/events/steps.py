@@ -141,6 +141,8 @@ INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
 """The kinds of event, besides returns, that a file from a supplier outside the consortium may
 contain. Its shipping events must be addressed to the member that submits the file."""
 
+IN_STOCK: Final = ("picking", "stocking", "storing")
+"""The business steps of observations that imply that the goods have been received."""
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 

@@ -244,7 +244,7 @@ class _Tracer:
     ) -> bool:
         if not stays or (stays[-1].emptied and number == stays[-1].end.number):
             return True
-        is_named = _remark(self.state, subject, number) != "unnamed"
+        is_named = _remark(self.state, subject, number) not in {"unnamed", "retracted"}
         return is_named and _concerns_content(event, subject)
 
     def _packings(
@@ -278,7 +278,8 @@ class _Tracer:
         for moment, container in reversed(changes):
             if container is not None:
                 packed = min(packed, moment)
-            if moment <= packed or _remark(self.state, subject, moment.number) != "unnamed":
+            remark = _remark(self.state, subject, moment.number)
+            if remark != "retracted" and (moment <= packed or remark != "unnamed"):
                 kept.append((moment, container))
         return kept[::-1]
 

@@ -189,6 +189,16 @@ def test_resolves_the_receiver_of_a_shipment() -> None:
     assert capture(modified(event, bizStep="receiving")).receiver is None
 
 
+def test_resolves_the_sender_of_a_received_quantity() -> None:
+    def sender(*places: str) -> str | None:
+        listed = [{"type": "location", "source": place} for place in places]
+        bags = [{"epcClass": "urn:epc:class:lgtin:0614141.107346.L1", "quantity": 4}]
+        return capture(observed(bizStep="receiving", sourceList=listed, quantityList=bags)).shipper
+
+    assert sender(SITE) == "hospital-a"
+    assert sender() is sender(SITE, PARTY) is None
+
+
 def test_lists_the_named_parties_and_products() -> None:
     event = read(
         observed(

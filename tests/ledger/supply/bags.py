@@ -38,13 +38,6 @@ class Bags:
         inside = [it for it, around in self.places.items() if around == place]
         return self.bags[place] + sum(map(self.total, inside))
 
-    def deliver(self) -> list[str]:
-        """Lets everything that is on its way arrive. Returns the events."""
-        lines = [
-            f"{who} receiving {it}" for who in MEMBERS for it in (self.bags[f">{who}"], *CONTAINERS)
-        ]
-        return list(filter(self.happen, lines))
-
     def happen(self, line: str) -> bool:
         """Applies an event, or returns False if it is physically impossible."""
         who, step, *words = line.split()

@@ -5,6 +5,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import SupplyCapture
@@ -13,6 +14,7 @@ from ledger.supply.holdings import Moves
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
+from ledger.supply.queries.evidence import may_predate_hold
 from node.api.routes.stock_list import stock_list
 from tests.ledger.harness import DictState
 from tests.ledger.supply.bags import (
@@ -132,6 +134,84 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             ),
             "0234561",
         ),
+        (
+            (
+                "H packing case 10, H shipping case W, W receiving case, W stock_taking 10, "
+                "W shipping case H, H receiving case, H shipping case W, W receiving case, "
+                "W unpacking case 10"
+            ),
+            "068312475",
+        ),
+        (
+            (
+                "H packing case 9, H shipping case P, P receiving case, P stock_taking 9, "
+                "P packing pallet case, P shipping pallet H, H receiving pallet, "
+                "H unpacking pallet case"
+            ),
+            "07145623",
+        ),
+        (
+            (
+                "H shipping 10 P, P receiving 10, P packing tote 10, P shipping tote H, "
+                "H receiving tote, H stock_taking 10, H unpacking tote 10, H packing tote 9"
+            ),
+            "05741236",
+        ),
+        (
+            ("H shipping 2 P, H packing tote 2, H shipping tote P, P receiving 2, P dispensing 2"),
+            "12403",
+        ),
+        (
+            (
+                "H shipping 1 P, P receiving 1, P administering 1, H packing tote 8, "
+                "H packing pallet tote, H shipping pallet P, P receiving pallet, "
+                "P shipping pallet H, H receiving pallet"
+            ),
+            "345267018",
+        ),
+        (
+            (
+                "H packing tote 10, H unpacking tote, H shipping tote P, H shipping 10 P, "
+                "P receiving 10, P dispensing 10, P receiving tote"
+            ),
+            "0256134",
+        ),
+        (
+            (
+                "H packing tote 10, H shipping tote W, W receiving tote, W unpacking tote 10, "
+                "W packing case 10, W shipping case H, W shipping tote H, H receiving case, "
+                "H unpacking case 10, H shipping 10 P, H receiving tote"
+            ),
+            "90a12345678",
+        ),
+        (
+            (
+                "H packing tote 10, H unpacking tote 10, H shipping tote P, H shipping 10 P, "
+                "P receiving 8, P receiving tote, P packing tote 1"
+            ),
+            "3465021",
+        ),
+        (
+            (
+                "H packing case 10, H unpacking case, H packing case 10, H shipping case P, "
+                "P receiving case, P unpacking case 10"
+            ),
+            "203541",
+        ),
+        (
+            (
+                "H packing tote 10, H unpacking tote, H shipping 9 P, H shipping tote W, "
+                "P receiving 4, P receiving 4, P shipping 7 W"
+            ),
+            "0324561",
+        ),
+        (
+            (
+                "H shipping 1 P, P receiving 1, P packing case 1, P unpacking case 1, "
+                "P stock_taking 1, P shipping 1 H, P packing pallet case, P shipping pallet H"
+            ),
+            "05264731",
+        ),
     ],
 )
 def test_a_difficult_order_gives_the_true_stock(
@@ -139,7 +219,7 @@ def test_a_difficult_order_gives_the_true_stock(
 ) -> None:
     lines, real = text.split(", "), Bags()
     assert all(map(real.happen, lines))
-    assert not faults(chain, lines, list(map(int, order)), real)
+    assert not faults(chain, lines, [int(it, 16) for it in order], real)
 
 
 def test_a_late_pallet_leaves_with_what_was_drawn_from_it(chain: SupplyHarness) -> None:
@@ -149,12 +229,50 @@ def test_a_late_pallet_leaves_with_what_was_drawn_from_it(chain: SupplyHarness) 
     assert usable(chain, "hospital") == 1
 
 
-@pytest.mark.parametrize("use", ["P unpacking case 10", "P unpacking case, P dispensing 10"])
-def test_a_sender_cannot_take_back_what_was_counted_or_used(chain: SupplyHarness, use: str) -> None:
-    story = begin(chain, f"H packing case 10, H unpacking case 1, H shipping case P, {use}")
-    late = story.pop(1)
-    assert all(chain.capture(*each).ok for each in story)
+def test_a_sender_cannot_take_back_what_was_counted(chain: SupplyHarness) -> None:
+    text = "H packing case 10, H unpacking case 1, H shipping case P, P unpacking case 10"
+    packing, late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (packing, *rest))
     assert chain.capture(*late).code == "supply.overtaken"
+
+
+@pytest.mark.parametrize("use", ["P dispensing 10", "P unpacking case, P dispensing 10"])
+def test_a_sender_gains_nothing_by_unpacking_what_was_used(chain: SupplyHarness, use: str) -> None:
+    text = f"H packing case 10, H unpacking case 4, H shipping case P, {use}, H shipping 4 W"
+    packing, late, *rest, sale = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (packing, *rest))
+    before = items.holders(chain.state, lot(), limit=9)
+    assert chain.capture(*late) == OK
+    assert items.holders(chain.state, lot(), limit=9) == before
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in [it.kind for it in found]
+    assert chain.capture(*sale) == OK
+    assert debtors(chain) == debtors(chain, "wholesaler") == ["hospital"]
+
+
+def test_a_receipt_closes_the_shipment_of_the_sender_that_it_names(chain: SupplyHarness) -> None:
+    text = "H shipping 4 W, H shipping 4 P, W shipping 4 P, P receiving 4, P dispensing 3"
+    first, *story = begin(chain, text)
+    story[2] = "pharmacy", replace(story[2][1], shipper="wholesaler")
+    assert chain.capture(*first) == OK
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        senders = [it.sender for _, it in items.shipments_to(chain.state, "pharmacy", 9)]
+        assert (waiting, senders, usable(chain, "pharmacy")) == ([], ["hospital"], 1)
+
+
+def test_a_late_shipping_of_held_stock_needs_a_release(chain: SupplyHarness) -> None:
+    text = "H shipping 4 P, H inspecting 10, H inspecting 10"
+    (who, late), (_, hold), (_, release) = begin(chain, text)
+    assert chain.capture(who, replace(hold, disposition="damaged")) == OK
+    result = chain.capture(who, late)
+    assert result.code == "supply.quarantined"
+    assert may_predate_hold(decoded(chain.state), who, {0: late}, result)
+    assert chain.capture(who, replace(release, disposition="sellable_accessible")) == OK
+    assert chain.capture(who, late) == OK
 
 
 @pytest.mark.parametrize("use", ["P dispensing 10", "P shipping 10 outside"])
@@ -165,14 +283,12 @@ def test_a_backdated_use_leaves_the_debt(chain: SupplyHarness, use: str) -> None
 
 
 @pytest.mark.parametrize("seed", range(12))
-@pytest.mark.parametrize("kinds", [LOOSE + COUNTS, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
+@pytest.mark.parametrize("kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
 def test_a_shuffled_history_gives_the_true_stock(
     chain: SupplyHarness, kinds: tuple[str, ...], seed: int
 ) -> None:
     rng = Random(seed)
-    lines, real = history(rng, kinds, 14)
-    if real.places:  # The implied receipt of a container is never taken back.
-        lines += real.deliver()
+    lines, real = history(rng, kinds + COUNTS, 14)
     order = rng.sample(range(len(lines)), len(lines))
     assert not faults(chain, lines, order, real), (lines, order)
 
