@@ -491,6 +491,7 @@ class EventContext:
                 self.note(member, lot, line)
         changes: dict[str, dict[str, int]] = {}
         borrowers: dict[str, str] = {}
+        since_ms = min(at_ms or self.at_ms, self.at_ms)
         for (member, lot), card in self.cards.items():
             is_own = member == self.organization
             is_new = is_own and not self.action.declares_error
@@ -503,9 +504,8 @@ class EventContext:
             changes.setdefault(lot, {})[member] = 0
             if is_own and cards.card_of(self.state, member, lot).unverified:
                 self.overdrawn[lot] = None
-            if (card.draws or card.loans) and card.lines[-1].at_ms > self.action.event_time_ms:
+            if (card.draws or card.loans) and card.lines[-1].at_ms > since_ms:
                 self.drawing[member, lot] = None
-            since_ms = min(at_ms or self.at_ms, self.at_ms)
             if any(it.counted is not None and it.at_ms > since_ms for it in card.lines):
                 self.recounts[member, lot] = None
             if had >= 0:

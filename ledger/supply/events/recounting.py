@@ -99,7 +99,8 @@ def _gain_since(context: EventContext, member: str, lot: str, item: str, at_ms: 
     if had and last.effect == "ship":
         # The member may have opened or stored the delivery without reporting its receipt.
         signs = [it.at_ms for it in fillings_of(context, item, lot) if it.member == member]
-        signs += [it.at_ms for it in context.timeline.openings(item, last.at_ms)]
+        openings = sorted(context.timeline.openings(item, last.at_ms), key=lambda it: it.number)
+        signs += [it.at_ms for it in openings[:1]]  # The others found it there already.
         had = any(last.at_ms <= it <= at_ms for it in signs) or any(
             context.timeline.is_stored(it, member, last.at_ms, at_ms) for it in (item, *around)
         )

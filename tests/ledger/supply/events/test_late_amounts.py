@@ -212,6 +212,22 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             ),
             "05264731",
         ),
+        (
+            (
+                "H shipping 4 outside, H shipping 4 P, P receiving 4, P packing case 1, "
+                "P unpacking case, P shipping case H, H receiving case, P shipping 4 H, "
+                "H receiving 4, H shipping 4 P"
+            ),
+            "1235690478",
+        ),
+        (
+            (
+                "H packing case 4, H packing tote 4, H shipping tote P, H shipping case P, "
+                "P receiving tote, P stock_taking 4, P unpacking tote 2, P administering 1, "
+                "P administering 1"
+            ),
+            "103758246",
+        ),
     ],
 )
 def test_a_difficult_order_gives_the_true_stock(
