@@ -128,7 +128,7 @@ def _review_amounts(context: EventContext) -> None:
     if not context.action.binding:
         return
     recounting.recount(context)
-    if (context.drawing or context.refilled) and not context.action.declares_error:
+    while (context.drawing or context.refilled) and not context.action.declares_error:
         draws.put_back_spare(context)
         draws.close_refilled(context)
         recounting.recount(context)

@@ -150,7 +150,8 @@ def close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
     took them from there. The event must have been stored."""
     timeline = context.timeline
-    for container in context.refilled:
+    while context.refilled:
+        container, _ = context.refilled.popitem()
         last, around = timeline.locate(container, context.now_ms)
         if last is None or last.status != "active":
             continue

@@ -228,6 +228,13 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             ),
             "103758246",
         ),
+        (
+            (
+                "H shipping 7 P, H packing tote 3, H shipping tote P, P receiving 3, "
+                "P packing case 3, P stock_taking 3, P unpacking case, P shipping 3 outside"
+            ),
+            "05371246",
+        ),
     ],
 )
 def test_a_difficult_order_gives_the_true_stock(
