@@ -123,6 +123,9 @@ def _spare(context: EventContext, member: str, lot: str, draw: Draw) -> int:
         is_counted = any(it.counted is not None and it.at_ms >= draw.at_ms for it in card.lines)
         implied = sum([it.implied for it in card.lines if it.at_ms == draw.at_ms])
         return min(spare, implied, card.lost if is_counted else spare)
+    if draw.at_ms > (cards.balance_at(card, context.now_ms).counted_ms or draw.at_ms):
+        # An earlier count may have written off loose goods because it included this container.
+        spare = max(spare, cards.doubtful_loss(context.state, member, lot, draw.at_ms))
     if spare <= 0 or (found := custody(context, draw.container)).holds or found.status != "active":
         return 0
     lines = fillings.fillings_of(context, draw.container, lot)

@@ -151,9 +151,12 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
             raise _not_enough(context, lot)
         # No packing has arrived in time to explain this, so a clock is wrong.
         earlier, later, level, new = [*lines], [], inside, replace(new, at_ms=lines[-1].at_ms)
-    twin = next((it for it in earlier[-1:] if it.at_ms == new.at_ms), None)
-    if twin and twin.member == new.member and twin.wanted and new.wanted:
-        level -= earlier.pop().change  # A reversal has the time of its event, and cancels it.
+    twin = next((it for it in earlier[::-1] if it.member == new.member), None)
+    if twin and twin.at_ms == new.at_ms and twin.wanted and new.wanted:
+        # A reversal has the time of its event, and cancels it.
+        at = len(earlier) - 1 - earlier[::-1].index(twin)
+        level -= sum([it.change for it in earlier[at:]])
+        earlier, later = earlier[:at], earlier[at + 1 :] + later
         new = replace(twin, wanted=twin.wanted + new.wanted)
     for line in (new, *sorted(later, key=lambda it: it.at_ms)):
         moved = -level if line.wanted is None else max(line.wanted, -level)

@@ -235,6 +235,22 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             ),
             "05371246",
         ),
+        (
+            (
+                "H packing tote 10, H unpacking tote 5, H shipping 5 W, H shipping tote P, "
+                "W receiving 5, W shipping 5 P, P receiving 5, P compounding 1, P stock_taking 4, "
+                "P compounding 1"
+            ),
+            "2401378956",
+        ),
+        (
+            (
+                "H shipping 10 P, P receiving 10, P shipping 10 H, H receiving 1, H receiving 9, "
+                "H packing tote 10, H unpacking tote 10, H dispensing 1, H shipping 9 P, "
+                "H shipping tote P, P receiving tote"
+            ),
+            "759a8234601",
+        ),
     ],
 )
 def test_a_difficult_order_gives_the_true_stock(
