@@ -30,7 +30,7 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {
-    1: RuleSet("0.1.0", in_version(ACTION, 1), check_action, RULES)
+    1: RuleSet("0.1.0rc1", in_version(ACTION, 1), check_action, RULES)
 }
 """Maps each rules version that this software supports to its rules. No ledger rule may read this
 mapping, because it differs between nodes that run different software."""
