@@ -169,6 +169,22 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.ship("manufacturer", "hospital", "urn:box").ok
     assert chain.receive("hospital", "urn:box").ok
     assert chain.unpack("manufacturer", "urn:box", late, event_time_ms=unpacked_ms).ok
+    refill = pack("refill")
+    assert chain.commission("manufacturer", refill).ok
+    assert chain.pack("manufacturer", "urn:bin", refill).ok
+    assert chain.pack("manufacturer", "urn:cart", "urn:bin").ok
+    taken_ms = chain.timestamp_ms + 30_000
+    chain.pass_time(60_000)
+    assert chain.pack("manufacturer", "urn:bin", refill, may_wait=True).ok
+    for step, names in enumerate((("urn:cart", "urn:bin"), ("urn:bin",))):
+        assert chain.unpack("manufacturer", *names, event_time_ms=taken_ms + step, may_wait=True).ok
+    stray, made_ms = pack("stray"), chain.timestamp_ms
+    assert chain.commission("manufacturer", stray).ok
+    chain.pass_time(60_000)
+    assert chain.ship("manufacturer", "hospital", stray).ok
+    assert chain.ship(
+        "manufacturer", "pharmacy", stray, event_time_ms=made_ms + 30_000, may_wait=True
+    ).ok
     actions = (
         recall(lot(gtin=COLD), late),
         acknowledgment(),
