@@ -25,20 +25,6 @@ GARBAGE_OBJECTS: Final = 50_000
 """The number of new container objects that triggers a garbage collection in a worker."""
 
 
-def run_campaign(
-    first: int,
-    last: int,
-    *,
-    jobs: int,
-    real_signatures: bool = False,
-    progress: Callable[[Report], None] = lambda _: None,
-) -> Report:
-    """Simulates the seeds from `first` to `last`, inclusive, in `jobs` worker processes. Calls
-    `progress` with the report so far after each run."""
-    runs = [Run(seed) for seed in range(first, last + 1)]
-    return run_all(runs, jobs=jobs, real_signatures=real_signatures, progress=progress)
-
-
 def run_all(
     runs: Sequence[Run],
     *,

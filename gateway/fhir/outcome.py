@@ -193,16 +193,15 @@ def issue_type(kind: Kind) -> IssueType:
     return cast("IssueType", kind.issue_type)
 
 
-def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
-    """Converts a parsing error to a `FhirProblem`. `root` is the resource type with
-    which the error location starts, such as `Patient`."""
+def from_invalid(error: InvalidMessage) -> FhirProblem:
+    """Converts a parsing error to a `FhirProblem`."""
     rule, fix = explanation_of(error)
     text = error.cause or rule
     if error.kind is Kind.TOO_LARGE and error.code in INVALID and error.cause:
         # The rule names the network parameter, and the cause gives its value.
         text = f"{rule.removesuffix('.')}: {error.cause}"
     code = "structure" if error.kind is Kind.INVALID else issue_type(error.kind)
-    expression = _expression(error.field, root)
+    expression = (error.field,) if error.field else ()
     return problem(error.status, error.code, text, *expression, code=code, fix=fix)
 
 
@@ -237,12 +236,6 @@ def _kind_of(error: Rejected) -> Kind:
         if error.code in codes:
             return kind
     return Kind.MISSING if error.code.endswith(".unknown") else error.kind
-
-
-def _expression(field: str, root: str) -> tuple[str, ...]:
-    if not root:
-        return (field,) if field else ()
-    return (f"{root}.{field}" if field else root,)
 
 
 def _moved(expression: str, place: str) -> str:

@@ -11,8 +11,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final
 
-from chain.errors import InvalidMessage
-from client.fhir_json import Value, below, compact, parse
+from client.fhir_json import Value, below, compact
 from gateway.fhir.definitions import Definition, Element, resource_definition, type_definition
 from gateway.fhir.invariants import has_invariants, unused_contained, violations
 from gateway.fhir.memo import ElementMemo
@@ -21,8 +20,6 @@ from gateway.fhir.outcome import (
     FhirProblem,
     Issue,
     IssueType,
-    from_invalid,
-    problem,
     problem_for,
 )
 from gateway.fhir.primitives import fault
@@ -97,21 +94,6 @@ SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingPr
 Maps (type, element) to (system, valid codes). Codings from other systems are not checked."""
 
 
-def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
-    """Parses a resource and checks only its type. Raises `FhirProblem` if the JSON is malformed or
-    not an object, or if its type is missing, unknown or not `expected`."""
-    try:
-        value = parse(raw)
-    except InvalidMessage as error:
-        raise from_invalid(error, expected or "") from None
-    if not isinstance(value, dict):
-        raise problem(400, "fhir.not_a_resource", "expected an object", code="structure")
-    wrong = wrong_type(value, expected)
-    if wrong is not None:
-        raise FhirProblem(400, wrong)
-    return value
-
-
 @dataclass(frozen=True, slots=True, repr=False)
 class BundleScope:
     """What the resources of one bundle or HL7 v2 message share while they are validated."""
@@ -125,7 +107,7 @@ class BundleScope:
 def validate(resource: Resource, scope: BundleScope | None = None) -> FhirProblem | None:
     """Returns an error (422) that lists the issues found, or None if `resource` is valid. An
     element that repeats among resources with the same `scope` is validated only once."""
-    wrong = wrong_type(resource, None)
+    wrong = _wrong_type(resource)
     if wrong is not None:
         return FhirProblem(422, wrong)
     walk = _Walk(scope or BundleScope())
@@ -156,8 +138,8 @@ _PLACEHOLDER: Final[Value] = {"resourceType": "Basic", "code": {"text": "the res
 """A valid placeholder for a bundle entry's resource, which is validated separately."""
 
 
-def wrong_type(resource: Resource, expected: str | None) -> Issue | None:
-    """Returns an issue if the resource's type is missing, unknown or not `expected`."""
+def _wrong_type(resource: Resource) -> Issue | None:
+    """Returns an issue if the resource's type is missing or unknown."""
     name = resource.get("resourceType")
     if not isinstance(name, str):
         return Issue("structure", "fhir.no_type", "resourceType is required", ("resourceType",))
@@ -165,8 +147,6 @@ def wrong_type(resource: Resource, expected: str | None) -> Issue | None:
         return Issue(
             "not-supported", "fhir.unknown_type", "unsupported resource type", ("resourceType",)
         )
-    if expected is not None and name != expected:
-        return Issue("invalid", "fhir.wrong_type", f"expected {expected}", ("resourceType",))
     return None
 
 
@@ -315,7 +295,7 @@ class _Walk:
         if not isinstance(member, dict):
             self._report("structure", "fhir.wrong_json_type", "expected a resource", path)
             return
-        wrong = wrong_type(member, None)
+        wrong = _wrong_type(member)
         if wrong is not None:
             self._report(wrong.code, wrong.reason, wrong.text, f"{path}.resourceType")
             return

@@ -51,7 +51,6 @@ STAFF: tuple[tuple[str, Any], ...] = (
     ("-doctor", "clinician"),
     ("-auditor", "auditor"),
 )
-HALF_AN_HOUR_MS = 1_800_000
 
 
 class WallClock(Clock):

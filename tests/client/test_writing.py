@@ -22,7 +22,6 @@ from tests.support.waiting import TIMEOUT_S
 
 QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
 PATIENT = {"resourceType": "Patient", "id": "p-1"}
-NOTE = {"resourceType": "Observation", "subject": {"reference": "Patient/p-1"}}
 HOSPITAL_B = organization_owner("hospital-b")
 
 

@@ -131,9 +131,6 @@ class TestRule7Jump:
 
 
 class TestRule8NewView:
-    def lead_view_1(self, driver: Driver, members: str = "acd") -> None:
-        driver.ask_by(members, 1)
-
     def test_requests_a_fresh_block_that_may_be_empty(self) -> None:
         driver = Driver("b")
         driver.ask_by("ac", 1)

@@ -5,16 +5,16 @@ from functools import cache
 from itertools import product
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, cast
 
 import fhirpathpy
 import pytest
 from fhirpathpy.models import models
 
+from client.fhir_json import Value, parse
 from gateway.fhir.definitions import type_definition
 from gateway.fhir.invariants import violations
 from gateway.fhir.supported import GOODS_TYPES, SUPPORTED
-from gateway.fhir.validation import parse_resource
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults
 from tests.gateway.harness import Hospitals
@@ -118,7 +118,7 @@ def test_hl7_examples_are_valid(package: Package) -> None:
     refused = {
         name: {reason for reason, _ in found}
         for name, raw in package.examples.items()
-        if (found := faults(parse_resource(raw)))
+        if (found := faults(cast("dict[str, Value]", parse(raw))))
     }
     assert refused == REJECTED_EXAMPLES
 

@@ -96,7 +96,6 @@ from tests.ledger.harness import (
 )
 from tests.support.encryption import hybrid_key
 
-ANNA_SIGNS = [("anna", key("anna"))]
 CAROL_SIGNS = [("carol", key("carol"))]
 FOR_B = consent_of("anna", "hospital-b")
 RECORD = record_of("anna", "x-ray")

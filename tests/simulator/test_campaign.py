@@ -14,7 +14,7 @@ import pytest
 
 from node.blocks.engine import Engine
 from simulator import campaign
-from simulator.campaign import run_campaign, run_checked, run_guarded
+from simulator.campaign import run_all, run_checked, run_guarded
 from simulator.checks.coverage_goals import COVERAGE_GOALS, SEEDS_FOR_GOALS
 from simulator.cluster import Violation
 from simulator.faults.adversaries import ADDED_ADVERSARIES
@@ -38,7 +38,7 @@ def simulate(capsys: pytest.CaptureFixture[str]) -> Simulate:
 
 def test_first_seeds_violate_no_invariant() -> None:
     """`test_many_seeds.py` runs 200 seeds, and `scripts/campaign` thousands."""
-    report = run_campaign(1, 5, jobs=1)
+    report = run_all([Run(seed) for seed in range(1, 6)], jobs=1)
     assert report.exit_code is ExitCode.PASS, "\n".join(report.lines())
     assert report.seeds == 5
 
@@ -210,7 +210,7 @@ def test_detects_a_different_trace_hash_on_the_second_run(monkeypatch: pytest.Mo
 def test_dead_worker_fails_the_campaign(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "prepare_worker", die)
     monkeypatch.setattr("simulator.worker_pool.DEATHS_IN_A_ROW_MAX", 2)
-    made = run_campaign(1, 3, jobs=2)
+    made = run_all([Run(1), Run(2), Run(3)], jobs=2)
     assert made.seeds == 3
     assert made.exit_code is ExitCode.HARNESS
     assert {each.harness_error for each in made.failures} == {

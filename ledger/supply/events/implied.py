@@ -105,11 +105,6 @@ def cover_overdrafts(context: EventContext) -> None:
     context.rule = rule
 
 
-def _is_at_hand(context: EventContext, found: Custody) -> bool:
-    place = found.custodian, found.shipment, found.status, found.containers
-    return place == (context.organization, None, "active", ())
-
-
 def is_repeat(context: EventContext) -> bool:
     """Returns True if the event only repeats what the ledger already knows about all of its goods,
     and so has nothing left to do."""

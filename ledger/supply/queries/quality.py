@@ -79,11 +79,6 @@ def quarantines(
     return tuple(Quarantine(subject_of(key), QUARANTINE.decode(raw)) for key, raw in found)
 
 
-def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, ...]:
-    """Returns the quarantines on an item, lot or product, excluding those on its containers."""
-    return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))
-
-
 def subject_of(key: bytes) -> str:
     """Extracts the quarantined item, lot or product from a `quarantine/` state key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")

@@ -132,7 +132,6 @@ def flip(raw: bytes) -> bytes:
     return raw[:-1] + bytes([raw[-1] ^ 1])
 
 
-WRONG_STATE = f"the state does not match block {LAST}"
 DIFFERS = "differs from the executed state"
 WRONG_ENTRY = "state entry {} " + DIFFERS
 FORGERIES: dict[str, tuple[Callable[[Frames], bytes], str]] = {

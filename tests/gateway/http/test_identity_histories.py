@@ -22,7 +22,6 @@ from tests.gateway.http.harness import Harness, Hospital, observation, patient, 
 from tests.gateway.http.patients import duplicates, repaired
 from tests.support.randomness import random_bytes
 
-PASSPHRASE = b"correct horse"
 PEOPLE = 7
 STEPS = 45
 REFUSED = {409, 412, 422}

@@ -85,10 +85,8 @@ from tests.ledger.supply.quality_harness import (
     verification_request,
     verification_response,
 )
-from tests.support.encryption import hybrid_key
 
 STAYING = ("admin-b", "admin-r", "admin-w")
-OTHER_KEY = hybrid_key(b"n" * 32)
 
 
 @pytest.fixture
@@ -288,7 +286,6 @@ def test_departure_ends_epochs_the_former_member_could_open() -> None:
 # A former member's patients.
 
 X_RAY, CONSENT = record_of("anna", "x-ray"), consent_of("anna", "hospital-b")
-NEW_PHONE = key("new phone")
 
 
 @pytest.fixture

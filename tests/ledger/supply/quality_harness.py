@@ -2,7 +2,9 @@
 
 from chain.types import Hash
 from ledger.schema.quality import (
+    QUARANTINE,
     ExcursionDispose,
+    QuarantineEntry,
     QuarantineLift,
     QuarantinePlace,
     RecallAcknowledge,
@@ -22,6 +24,7 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
+from ledger.state import StateReader
 from ledger.supply.queries.alerts import alerts
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import GTIN, SupplyHarness
@@ -98,3 +101,8 @@ def sold_to(
     """Transfers the manufacturer's packs to `buyer`."""
     assert chain.ship(manufacturer, buyer, *packs).ok
     assert chain.receive(buyer, *packs).ok
+
+
+def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, ...]:
+    """Returns the quarantines on an item, lot or product, excluding those on its containers."""
+    return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))

@@ -10,7 +10,6 @@ from chain.block import Result
 from ledger.execute import execute
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import Disposal, Verdict
-from ledger.supply.queries import quality as queries
 from ledger.supply.queries.recalled import progress_of
 from ledger.supply.queries.summaries import item_summary
 from tests.ledger.harness import person
@@ -29,6 +28,7 @@ from tests.ledger.supply.quality_harness import (
     pieces,
     quarantine,
     quarantine_lift,
+    quarantines_of,
     recall,
     suspect_report,
     verification_request,
@@ -503,7 +503,7 @@ class Quality(RuleBasedStateMachine):
             assert found is not None
             assert {each.hold for each in found.reasons} == self.holds(name), name
             assert self.chain.custody(name).custodian == self.custodian(name)
-            placed = queries.quarantines_of(self.chain.state, name)
+            placed = quarantines_of(self.chain.state, name)
             assert {each.organization: each.right for each in placed} == self.items[name].placed
 
     @invariant()

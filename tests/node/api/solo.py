@@ -52,7 +52,6 @@ from storage.memory import MemoryKeyValues, memory_store
 
 T = TypeVar("T")
 ME = "hospital-a"
-OTHERS = ("hospital-b", "wholesaler")
 START_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
 ATTACHMENT_BYTES_MAX = PARAMETER_RANGES["attachment_bytes_max"].lowest

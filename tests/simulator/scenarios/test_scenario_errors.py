@@ -76,7 +76,6 @@ def test_valid_scenarios_run(tmp_path: Path, text: str) -> None:
 
 
 CHAIN = 'after = "crash"\ndelay_s = 3'
-EVENT = '[[event]]\nid = "back"'
 BAD = {
     "misspelled key": ("seconds = 20", "secnods = 20", 3, "secnods: unknown key; did you mean 'se"),
     "misspelled action": ('"restart"', '"resart"', 17, "do = 'resart'; did you mean 'restart'?"),

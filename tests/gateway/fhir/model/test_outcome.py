@@ -45,8 +45,8 @@ def test_outcomes_are_valid_fhir() -> None:
 
 
 def test_pointer_becomes_an_expression() -> None:
-    error = InvalidMessage("bundle.wrong_id", "entry[3].resource.id", "no id")
-    found = from_invalid(error, "Bundle")
+    error = InvalidMessage("bundle.wrong_id", "Bundle.entry[3].resource.id", "no id")
+    found = from_invalid(error)
     assert (found.status, found.issues[0].expression) == (400, ("Bundle.entry[3].resource.id",))
 
 

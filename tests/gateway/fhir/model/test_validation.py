@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from client.fhir_json import Value, canonical
+from client.fhir_json import Value, canonical, parse
 from gateway.fhir.definitions import resource_definition
-from gateway.fhir.outcome import ISSUES_MAX, FhirProblem
-from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX, parse_resource, validate
+from gateway.fhir.outcome import ISSUES_MAX
+from gateway.fhir.validation import DEPTH_MAX, ELEMENTS_MAX, validate
 from tests.gateway.fhir.model.minimal import MINIMAL, faults, resource
 
 
@@ -257,45 +257,18 @@ def test_preserves_decimals() -> None:
         b'{"code":{"text":"a"},"resourceType":"Observation","status":"final",'
         b'"valueQuantity":{"value":1.100}}'
     )
-    value = parse_resource(raw)
+    value = parse(raw)
+    assert isinstance(value, dict)
     assert validate(value) is None
     assert canonical(value) == raw
 
 
 @pytest.mark.parametrize(
-    ("raw", "reason"),
-    [
-        (b"", "json.malformed"),
-        (b"{", "json.malformed"),
-        (b"nonsense", "json.malformed"),
-        (b'{"a":NaN}', "json.malformed"),
-        (b'{"a":1,"a":2}', "json.repeated_key"),
-        (b'{"resourceType":"Patient","id":"\xff"}', "json.not_utf8"),
-        (b'{"resourceType":"Patient","id":"\\ud800"}', "json.lone_surrogate"),
-        (b"[" * 100 + b"]" * 100, "json.too_deep"),
-        (b"[" * 5_000 + b"]" * 5_000, "json.too_deep"),
-        (b"[]", "fhir.not_a_resource"),
-        (b"{}", "fhir.no_type"),
-        (b'{"resourceType":7}', "fhir.no_type"),
-        (b'{"resourceType":"Nope"}', "fhir.unknown_type"),
-        (b'{"resourceType":"Element"}', "fhir.unknown_type"),
-        (b'{"resourceType":"HumanName"}', "fhir.unknown_type"),
-        (b'{"resourceType":"DomainResource"}', "fhir.unknown_type"),
-        (b'{"resourceType":"__class__"}', "fhir.unknown_type"),
-        (b'{"resourceType":"Observation"}', "fhir.wrong_type"),
-    ],
+    "name", [None, 7, "Nope", "Element", "HumanName", "DomainResource", "__class__"]
 )
-def test_rejects_bytes_that_are_not_a_patient(raw: bytes, reason: str) -> None:
-    with pytest.raises(FhirProblem) as rejected_elements:
-        parse_resource(raw, "Patient")
-    assert rejected_elements.value.status == 400
-    assert rejected_elements.value.code == reason
-
-
-def test_oversized_document_is_413() -> None:
-    with pytest.raises(FhirProblem) as rejected_elements:
-        parse_resource(b" " * ((16 << 20) + 1))
-    assert rejected_elements.value.status == 413
+def test_rejects_a_type_that_is_not_a_resource(name: Value) -> None:
+    code = "fhir.unknown_type" if isinstance(name, str) else "fhir.no_type"
+    assert faults({"resourceType": name}) == [(code, "resourceType")]
 
 
 def test_depth_is_bounded() -> None:

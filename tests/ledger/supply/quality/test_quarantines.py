@@ -4,7 +4,6 @@ import pytest
 
 from chain.block import OK
 from ledger.schema.supply_fields import LotFacts
-from ledger.supply.queries import quality as queries
 from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     CASE,
@@ -12,6 +11,7 @@ from tests.ledger.supply.quality_harness import (
     PRODUCT,
     quarantine,
     quarantine_lift,
+    quarantines_of,
     sold_to,
 )
 
@@ -79,7 +79,7 @@ def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
     for sender in ("pharmacy-nurse", "manufacturer-admin", "regulator-admin"):
         assert chain.submit(sender, quarantine(ONE)) == OK
         assert chain.submit(sender, quarantine(ONE)).code == "quarantine.exists"
-    rights = {each.organization: each.right for each in queries.quarantines_of(chain.state, ONE)}
+    rights = {each.organization: each.right for each in quarantines_of(chain.state, ONE)}
     assert rights == {
         "manufacturer": "manufacturer",
         "pharmacy": "custodian",
@@ -88,7 +88,7 @@ def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
     for organization in ("pharmacy", "manufacturer", "regulator"):
         assert chain.dispense("pharmacy", ONE).code == "supply.quarantined"
         assert chain.submit(f"{organization}-admin", quarantine_lift(ONE, organization)) == OK
-    assert queries.quarantines_of(chain.state, ONE) == ()
+    assert quarantines_of(chain.state, ONE) == ()
     assert chain.dispense("pharmacy", ONE) == OK
 
 

@@ -46,7 +46,6 @@ TABLE = [
     for route in ROUTES
     if route.path.startswith("/v1/") and route.path.split("/")[2] in ABOUT_PATIENTS
 ]
-UNRESTRICTED = {"administrator", "service"}
 
 
 def test_every_route_is_classified_as_about_patients_or_not() -> None:

@@ -34,7 +34,6 @@ from ledger.schema.record import KeyGrantEntry
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import HOSPITAL_B, committed, pages, with_a_record
 
-NOTE = b"a sealed note"
 LISTINGS = (
     *("records", "categories", "consents", "accesses", "requests", "key-grants", "proxies"),
     *("emergencies", "careplans", "erasures", "holds"),
