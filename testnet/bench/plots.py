@@ -1,6 +1,6 @@
 """Draws the benchmark's curves as SVG line charts."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import ceil, floor, log10
 from pathlib import Path
 from typing import Any, Final
@@ -10,6 +10,7 @@ AXES: Final = {
     "growth": ("Transactions on the chain", "CPU time per transaction, all nodes (v)"),
 }
 _LEFT, _RIGHT, _TOP, _BOTTOM = 70, 600, 40, 290
+_COLORS: Final = ("#0b6e75", "#d55e00", "#56b4e9", "#cc79a7", "#333")
 
 
 def write_plots(report: dict[str, Any], directory: Path) -> None:
@@ -18,10 +19,13 @@ def write_plots(report: dict[str, Any], directory: Path) -> None:
     for name, points in report.get("curves", {}).items():
         if points:
             title = f"{AXES[name][1]}, {variant} the native library"
-            (directory / f"{name}.svg").write_text(_chart(points, AXES[name][0], title))
+            (directory / f"{name}.svg").write_text(chart({"": points}, AXES[name][0], title))
 
 
-def _chart(points: Sequence[Sequence[float]], x_title: str, title: str) -> str:
+def chart(curves: Mapping[str, Sequence[Sequence[float]]], x_title: str, title: str) -> str:
+    """Returns an SVG chart of up to five named curves of (x, y) points. Both axes start at zero."""
+    points = [point for curve in curves.values() for point in curve]
+    height = 340 if len(curves) == 1 else 365
     across, up = (_ticks(max(each)) for each in zip(*points, strict=True))
 
     def x(value: float) -> float:
@@ -30,19 +34,23 @@ def _chart(points: Sequence[Sequence[float]], x_title: str, title: str) -> str:
     def y(value: float) -> float:
         return round(_BOTTOM - (_BOTTOM - _TOP) * value / up[-1], 1)
 
-    line = " ".join(f"{x(a)},{y(b)}" for a, b in points)
     parts = [
-        '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 340" text-anchor="middle">',
-        '<style>text { font: 13px sans-serif }</style><path d="M0 0H640V340H0" fill="white"/>',
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 640 {height}" text-anchor="middle">',
+        "<style>text { font: 13px sans-serif }</style>",
+        f'<path d="M0 0H640V{height}H0" fill="white"/>',
         f'<text x="335" y="22">{title}</text><text x="335" y="330">{x_title}</text>',
         *(f'<path d="M{_LEFT} {y(it)}H{_RIGHT}" stroke="#ddd"/>' for it in up),
         *(f'<text x="{_LEFT - 25}" y="{y(it) + 4}">{it:,.10g}</text>' for it in up),
         *(f'<text x="{x(it)}" y="{_BOTTOM + 18}">{it:,.10g}</text>' for it in across),
-        f'<polyline points="{line}" fill="none" stroke="#0b6e75" stroke-width="2"/>',
-        *(f'<circle cx="{x(a)}" cy="{y(b)}" r="3" fill="#0b6e75"/>' for a, b in points),
-        "</svg>\n",
     ]
-    return "\n".join(parts)
+    for number, (name, curve) in enumerate(curves.items()):
+        color, line = _COLORS[number], " ".join(f"{x(a)},{y(b)}" for a, b in curve)
+        parts.append(f'<polyline points="{line}" fill="none" stroke="{color}" stroke-width="2"/>')
+        if len(curves) == 1:
+            parts += (f'<circle cx="{x(a)}" cy="{y(b)}" r="3" fill="{color}"/>' for a, b in curve)
+        else:
+            parts.append(f'<text x="{95 + 120 * number}" y="354" fill="{color}">■ {name}</text>')
+    return "\n".join([*parts, "</svg>\n"])
 
 
 def _ticks(highest: float) -> list[float]:

@@ -52,11 +52,11 @@ class Server:
         self._numbers = itertools.count()
         self.start()
 
-    def start(self) -> None:
+    def start(self, *overrides: str) -> None:
         import psycopg  # noqa: PLC0415 - takes a while, and only long tests need it
 
         settings = ["--listen_addresses=", "--fsync=off", "--autovacuum=off", "-B", "32MB"]
-        settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300"]
+        settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300", *overrides]
         log = self._folder / "log"
         with log.open("ab") as output:
             self._process = subprocess.Popen(

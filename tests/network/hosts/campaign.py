@@ -1,8 +1,6 @@
 """Injects faults under load, and checks the history. `install.py` starts this module."""
 
 import logging
-import os
-import subprocess
 import sys
 import time
 from collections import Counter
@@ -12,8 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-from tests.network.faults.namespaces import connected_namespaces
-from tests.network.hosts.consortium import Consortium, Host, patiently
+from tests.network.hosts.consortium import Consortium, Host, founded
 from tests.network.hosts.faults import INJECT
 from tests.network.hosts.history import FAULTS, History
 from tests.network.hosts.workload import Workload
@@ -72,33 +69,15 @@ def run(consortium: Consortium, minutes: int, rng: Random) -> bool:
         consortium.wait_until_ready()
     except OSError as error:
         found.add(f"not ready without faults or load: {error}")
-    workload.check_service()
-    patiently(workload.check_settled)
     log.info("faults: %s", dict(Counter(history.faults)))
-    log.info("acknowledged: %s", dict(Counter(each.protocol for each in history.acknowledged)))
-    log.info("served reads: %d; unavailable: %d", len(history.served), len(history.unavailable))
-    stored, logged = patiently(workload.stored), patiently(workload.logged)
-    log.info("stored writes: %d; logged reads: %d", len(stored), len(logged))
-    violations = sorted(found.union(history.violations(stored, logged)))
+    violations = sorted(found.union(workload.violations()))
     log.info("violations: %s", "\n".join(violations) or "none")
     return not violations
 
 
 def main() -> None:
-    assert os.getpid() == 1, "this module changes mounts and links: use `scripts/campaign hosts`"
     folder, minutes, seed = Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
-    console = logging.StreamHandler()
-    console.setLevel(logging.INFO)
-    handlers = (console, logging.FileHandler(folder / "history.log"))
-    logging.basicConfig(level=logging.DEBUG, format="%(asctime)s %(message)s", handlers=handlers)
-    # Named namespaces and libfaketime would leave files in these folders.
-    for path in ("/run/netns", "/dev/shm"):
-        subprocess.run(["mount", "--types", "tmpfs", "tmpfs", path], check=True)
-    with connected_namespaces() as switch:
-        switch.connect_clients()
-        consortium = Consortium(folder / "home")
-        consortium.found()
-        log.info("founded the consortium in %s", folder)
+    with founded(folder) as consortium:
         sys.exit(0 if run(consortium, minutes, Random(seed)) else 1)
 
 

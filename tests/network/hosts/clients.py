@@ -79,9 +79,10 @@ class Client:
             document, url = self._request(url, {})
             yield from document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
 
-    def admit(self, visit: str) -> None:
-        """Sends the sample admission over MLLP, with another visit number."""
+    def admit(self, visit: str, patient: str = "70412") -> None:
+        """Sends the sample admission over MLLP, with other visit and patient numbers."""
         message = (SAMPLES / "admission.hl7").read_text("utf-8").replace("\n", "\r")
+        message = message.replace("70412", patient).replace("Lindqvist", f"Lindqvist{patient}")
         message = message.replace("MSG-1", visit).replace("V-9001", visit)
         with (
             socket.create_connection((self.host.name, MLLP_PORT), TIMEOUT_S) as plain,

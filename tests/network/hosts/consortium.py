@@ -6,13 +6,14 @@ import re
 import shlex
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from testnet.transcript import Shell, console_blocks
-from tests.network.faults.namespaces import address, namespace_of
+from tests.network.faults.namespaces import address, connected_namespaces, namespace_of
 from tests.network.harness import NODES
 from tests.network.transcript import ROOT
 from tests.support import databases
@@ -73,11 +74,12 @@ def patiently(attempt: Callable[[], T]) -> T:
 class Host:
     """A member's server, which has its own network namespace and wall clock."""
 
-    def __init__(self, home: Path, member: str) -> None:
+    def __init__(self, home: Path, member: str, *, own_clock: bool) -> None:
         self.home = home
         self.member = member
         self.name = f"node.{member}.example"
         self.url = f"https://{self.name}:{8443 if member == PROXIED else 7070}"
+        self._preload = FAKETIME if own_clock else ""
         self._clock = home / f"{member}.clock"
         self._enter = ("ip", "netns", "exec", namespace_of(member))
         self.set_clock(0)
@@ -89,7 +91,7 @@ class Host:
             f"HOME={self.home}",
             f"SSL_CERT_FILE={self.home}/authority/api.pem",
             f"MEDLOCK_PASSPHRASE_FILE={self.home}/passphrase",
-            f"LD_PRELOAD={FAKETIME}",
+            f"LD_PRELOAD={self._preload}",
             f"FAKETIME_TIMESTAMP_FILE={self._clock}",
             "FAKETIME_CACHE_DURATION=1",
             "FAKETIME_DONT_FAKE_MONOTONIC=1",
@@ -136,10 +138,10 @@ class Host:
 class Consortium(Shell):
     """The hosts, and a shell that runs each command on the host whose directory it names."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *, own_clocks: bool = True) -> None:
         super().__init__(home, os.environ["PATH"], timeout_s=PATIENCE_S)
         (home / "sender").mkdir(parents=True)
-        self.hosts = {member: Host(home, member) for member in NODES}
+        self.hosts = {member: Host(home, member, own_clock=own_clocks) for member in NODES}
         self.authority = Authority(home / "authority")
         self.sender = certificate_for(home / "sender", "admissions.example")
 
@@ -206,3 +208,22 @@ class Consortium(Shell):
 
     def _give_files_to_user(self) -> None:
         subprocess.run(["chown", "--recursive", "nobody:", self.folder], check=True)
+
+
+@contextmanager
+def founded(folder: Path, *, own_clocks: bool = True) -> Iterator[Consortium]:
+    """Connects the hosts and founds their consortium, with the wheel that is in `folder`."""
+    assert os.getpid() == 1, "this module changes mounts and links: use `scripts/campaign`"
+    console = logging.StreamHandler()
+    console.setLevel(logging.INFO)
+    handlers = (console, logging.FileHandler(folder / "history.log"))
+    logging.basicConfig(level=logging.DEBUG, format="%(asctime)s %(message)s", handlers=handlers)
+    # Named namespaces and libfaketime would leave files in these folders.
+    for path in ("/run/netns", "/dev/shm"):
+        subprocess.run(["mount", "--types", "tmpfs", "tmpfs", path], check=True)
+    with connected_namespaces() as switch:
+        switch.connect_clients()
+        consortium = Consortium(folder / "home", own_clocks=own_clocks)
+        consortium.found()
+        log.info("founded the consortium in %s", folder)
+        yield consortium

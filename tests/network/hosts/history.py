@@ -31,6 +31,8 @@ class History:
     """The cause of each failure that a fault excuses, such as a timeout."""
     errors: list[str] = field(default_factory=list)
     """The responses that no fault excuses."""
+    planned: tuple[str, ...] = FAULTS
+    """The kinds of faults that must occur."""
 
     def violations(self, stored: list[Write], logged: list[Read]) -> Iterator[str]:
         """Compares the history with the final records and access logs. A write without an
@@ -42,6 +44,6 @@ class History:
         yield from (f"wrong response: {error}" for error in self.errors)
         used = {write.protocol for write in self.acknowledged}
         yield from (f"never acknowledged: {each}" for each in PROTOCOLS if each not in used)
-        yield from (f"never injected: {each}" for each in FAULTS if each not in self.faults)
+        yield from (f"never injected: {each}" for each in self.planned if each not in self.faults)
         if not self.served:
             yield "never served: a read"

@@ -1,4 +1,4 @@
-"""Installs the wheel and runs the fault campaign on it. See `scripts/campaign hosts`.
+"""Installs the wheel and runs the fault campaign or the soak on it. See `scripts/campaign`.
 
 The campaign gets its own network, mounts and process IDs. It therefore changes nothing on this
 machine, and the kernel removes its processes and links however it ends.
@@ -41,7 +41,8 @@ def main() -> None:
     folder = Path(tempfile.mkdtemp(prefix="medlock-hosts-", dir="/tmp"))
     folder.chmod(0o755)
     install(folder)
-    campaign = (sys.executable, "-m", "tests.network.hosts.campaign", str(folder), *sys.argv[1:])
+    module, *arguments = sys.argv[1:]
+    campaign = (sys.executable, "-m", f"tests.network.hosts.{module}", str(folder), *arguments)
     if subprocess.run([*ISOLATED, *campaign], check=False).returncode != 0:
         sys.exit(f"The nodes' directories and logs are in {folder}.")
     shutil.rmtree(folder)

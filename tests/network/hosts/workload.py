@@ -5,18 +5,18 @@ import json
 import logging
 import re
 import ssl
+import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from threading import Event
+from typing import Any
 
 from tests.network.hosts.clients import GLN, GTIN, Client, NotFoundError, WrongResponseError
 from tests.network.hosts.consortium import HOSPITALS, PATIENCE_S, Consortium, Host, patiently
 from tests.network.hosts.history import History, Read, Write
 
-WRITE_PAUSE_S = 4
-READ_PAUSE_S = 6
-"""Longer than the writers' pause, so that unread records remain while nothing commits."""
 MARKER = re.compile(r"mark-\d+")
 log = logging.getLogger(__name__)
 
@@ -59,10 +59,18 @@ class Workload:
     """Each hospital writes allergies and admissions, and the manufacturer commissions packs. A
     doctor at each hospital reads its allergies, and in an emergency those of the other."""
 
+    write_interval_s = 4.0
+    read_interval_s = 6.0
+    """Longer than the writers' interval, so that unread records remain while nothing commits."""
+    shared_purpose = "ETREAT"
+    """The purpose for which a doctor reads the other hospital's records."""
+
     def __init__(self, consortium: Consortium) -> None:
         self.history = History()
         self.stopping = Event()
         self._numbers = itertools.count()
+        # Steps of the golden ratio spread any number of clients over an interval.
+        self._offsets = itertools.count(step=0.618)
         tls = ssl.create_default_context(cafile=consortium.authority.root)
         tls.load_cert_chain(consortium.sender.certificate, consortium.sender.key)
         hosts = consortium.hosts
@@ -73,8 +81,7 @@ class Workload:
             )
         self._doctors = [Doctor(hosts[member], tls) for member in HOSPITALS]
         self._charts = [Chart(self._services[member]) for member in HOSPITALS]
-        for doctor, chart in zip(self._doctors, reversed(self._charts), strict=True):
-            doctor.open_emergency(chart.patient)
+        self._share_charts()
 
     def clients(self) -> Iterator[Callable[[], None]]:
         """Yields functions that each send requests until `stopping` is set."""
@@ -108,13 +115,24 @@ class Workload:
         if len({status["block_hash"] for status in statuses}) > 1:
             raise OSError("the nodes have different last blocks")
 
+    def violations(self) -> list[str]:
+        """Lets the nodes settle, and compares what they hold with the history."""
+        self.check_service()
+        patiently(self.check_settled)
+        history = self.history
+        log.info("acknowledged: %s", dict(Counter(each.protocol for each in history.acknowledged)))
+        log.info("served reads: %d; unavailable: %d", len(history.served), len(history.unavailable))
+        stored, logged = patiently(self.stored), patiently(self.logged)
+        log.info("stored writes: %d; logged reads: %d", len(stored), len(logged))
+        return list(history.violations(stored, logged))
+
     def stored(self) -> list[Write]:
         """Returns each write once for every record version or event that contains it."""
         found = [("EPCIS", event) for event in self._services["wholesaler"].events()]
         for chart in self._charts:
             for protocol, query in (
                 ("FHIR", f"AllergyIntolerance?patient={chart.patient}"),
-                ("HL7 v2", "Encounter?patient.identifier=70412"),
+                ("HL7 v2", "Encounter?class=IMP"),
             ):
                 for resource in chart.hospital.search(query):
                     found += [(protocol, resource)] * int(resource["meta"]["versionId"])
@@ -125,22 +143,39 @@ class Workload:
         return [
             Read(doctor.id, record)
             for chart in self._charts
-            for event in chart.hospital.search(f"AuditEvent?patient={chart.patient}")
+            for event in self._access_log(chart)
             for doctor in self._doctors
             if doctor.id in json.dumps(event["agent"][0])
             for record in set(re.findall(r"[0-9a-f]{64}", json.dumps(event["entity"][1:])))
         ]
 
+    def _share_charts(self) -> None:
+        for doctor, chart in zip(self._doctors, reversed(self._charts), strict=True):
+            doctor.open_emergency(chart.patient)
+
+    def _access_log(self, chart: Chart) -> Iterator[Any]:
+        return chart.hospital.search(f"AuditEvent?patient={chart.patient}")
+
+    def _turns(self, interval_s: float) -> Iterator[None]:
+        """Yields at a steady rate until `stopping` is set. A late client skips the turns that it
+        missed."""
+        offset_s = next(self._offsets) * interval_s
+        while not self.stopping.wait(interval_s - (time.monotonic() - offset_s) % interval_s):
+            yield
+
     def _writers(self) -> Iterator[tuple[str, Callable[[str], None]]]:
         yield "EPCIS", self._services["manufacturer"].commission
         for chart in self._charts:
             yield "FHIR", chart.add_allergy
-            yield "HL7 v2", chart.hospital.admit
+            yield "HL7 v2", partial(self._admit, chart.hospital)
+
+    def _admit(self, hospital: Client, visit: str) -> None:
+        hospital.admit(visit)
 
     def _keep_writing(self, protocol: str, send: Callable[[str], None]) -> None:
         """Repeats each write until it is acknowledged, as an interface engine does."""
         write = self._new_write(protocol)
-        while not self.stopping.wait(WRITE_PAUSE_S):
+        for _ in self._turns(self.write_interval_s):
             with self._recording_failure(str(write)):
                 self._write(write, send)
                 write = self._new_write(protocol)
@@ -148,7 +183,7 @@ class Workload:
     def _keep_reading(self, doctor: Doctor, chart: Chart) -> None:
         """Asks for each record only once, so that no other log entry can stand in for a read."""
         position = 0
-        while not self.stopping.wait(READ_PAUSE_S):
+        for _ in self._turns(self.read_interval_s):
             if position < len(chart.allergies):
                 with self._recording_failure(f"{doctor.wallet} {chart.allergies[position]}"):
                     self._read(doctor, chart, position)
@@ -164,7 +199,7 @@ class Workload:
 
     def _read(self, doctor: Doctor, chart: Chart, position: int) -> None:
         record, marker = chart.allergies[position]
-        purpose = "TREAT" if doctor.host is chart.hospital.host else "ETREAT"
+        purpose = "TREAT" if doctor.host is chart.hospital.host else self.shared_purpose
         try:
             allergy = doctor.read(f"AllergyIntolerance/{record}", purpose)
         except NotFoundError as error:
