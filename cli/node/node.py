@@ -40,6 +40,7 @@ from ledger.schema.consortium import NodeAnnounce, StorageDeclare
 from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
 from node.blocks.objects import LOCAL, fingerprint
+from node.maintenance.versions import open_chain
 from node.operator.config import NodeConfig, bucket_url
 from node.operator.directory import Directory
 from node.operator.errors import (
@@ -59,7 +60,6 @@ from node.operator.keys import (
 )
 from node.validators.sets import check_store
 from p2p.tls import Identity
-from storage.integrity import open_store
 
 node = click.Group("node", [reload, evidence])
 
@@ -111,7 +111,7 @@ def find_peers(options: ConnectionOptions) -> None:
     found = endpoint.call(fetch)
     with directory.lock(base_url(directory.load_config({}, os.environ).config)):
         if directory.data_path.exists():
-            with contextlib.closing(open_store(directory.data_path, genesis.hash)) as store:
+            with contextlib.closing(open_chain(directory)) as store:
                 check_store(store, found.checkpoint)
         directory.save_members(found)
     height, block_hash = found.checkpoint.header.height, found.checkpoint.header.hash.hex()
@@ -198,7 +198,7 @@ def _key_on_chain(directory: Directory, member: str) -> bytes | None:
     validator set, or else the one that the member announced, or else None."""
     if not directory.data_path.exists():
         return None
-    with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
+    with contextlib.closing(open_chain(directory)) as store:
         entry = organization(store.state, member)
         named = entry.node.consensus_key if entry is not None and entry.node is not None else None
         return validators(store.state).key(member) or named

@@ -19,10 +19,10 @@ from cli.connection import ConnectionOptions, base_url, connection_options, reso
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
 from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
+from node.maintenance.versions import open_chain
 from node.operator.directory import Directory, check_extends, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
 from node.validators.lost_quorum import Survivor, adopted_by, check_peers, record_seal
-from storage.integrity import open_store
 from storage.votes import VoteStore
 from testnet.processes import stop as stop_process
 
@@ -147,7 +147,7 @@ def _stopped(directory: Directory) -> Iterator[None]:
 @contextlib.contextmanager
 def _opened(directory: Directory, genesis: Genesis) -> Iterator[Survivor]:
     with (
-        contextlib.closing(open_store(directory.data_path, genesis.hash)) as store,
+        contextlib.closing(open_chain(directory)) as store,
         contextlib.closing(VoteStore(directory.votes_path)) as votes,
     ):
         yield Survivor(directory.card().id, genesis, store, votes.load())

@@ -12,10 +12,10 @@ from cli.output import json_option, print_document, print_progress, wants_json
 from gateway.keys.vault import GATEWAY_FOLDER
 from gateway.records.local_log import set_aside
 from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
+from node.maintenance.versions import open_chain
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument, VoteRecordIntact
 from storage.disk import RealDisk
-from storage.integrity import open_store
 from storage.votes import VoteStore
 
 votes = click.Group("votes")
@@ -88,7 +88,7 @@ def _tip_height(directory: Directory) -> int | None:
     Raises if the store is damaged."""
     if not directory.data_path.exists():
         return None
-    with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
+    with contextlib.closing(open_chain(directory)) as store:
         tip = store.tip()
         assert tip is not None, "the store has no genesis block"
         return tip.header.height

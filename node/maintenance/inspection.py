@@ -98,12 +98,16 @@ def _keys(directory: Directory) -> Part:
 
 
 @contextmanager
-def _database(directory: Directory, path: Path, *, deep: bool) -> Iterator[LevelKeyValues]:
+def unchanged_database(
+    directory: Directory, path: Path, *, deep: bool = False, prefix: str = "medlock-inspect-"
+) -> Iterator[LevelKeyValues]:
+    """Opens the database at `path` without changing it, in a temporary directory whose name starts
+    with `prefix`. With `deep`, first reads all of it. Raises `StoreProblem`."""
     # LevelDB may start a compaction, which can be too large for a temporary directory in memory.
     has_room = shutil.disk_usage(directory.path).free >= SCRATCH_BYTES_MIN
     parent = directory.path if has_room and os.access(directory.path, os.W_OK) else None
     with (
-        tempfile.TemporaryDirectory(prefix="medlock-inspect-", dir=parent) as scratch,
+        tempfile.TemporaryDirectory(prefix=prefix, dir=parent) as scratch,
         closing(LevelKeyValues.open_unchanged(path, Path(scratch))) as pairs,
     ):
         if deep:
@@ -118,7 +122,7 @@ def _chain(directory: Directory, genesis: Genesis, *, deep: bool) -> Part:
         return Part("chain", {}, None, "the node has not run yet")
     try:
         with (
-            _database(directory, path, deep=deep) as pairs,
+            unchanged_database(directory, path, deep=deep) as pairs,
             closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
         ):
             tip = store.tip()
@@ -172,7 +176,7 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
         return Part("attachments", found, None, "the node has not run yet")
     try:
         with (
-            _database(directory, source / "index", deep=deep) as pairs,
+            unchanged_database(directory, source / "index", deep=deep) as pairs,
             closing(
                 AttachmentStore.open(source, lambda: 0, disk=UnchangedDisk(), pairs=pairs)
             ) as attachments,
