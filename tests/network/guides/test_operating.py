@@ -26,6 +26,7 @@ from testnet.transcript import Shell, console_blocks
 from tests.network.tls import authority
 from tests.network.transcript import NOT_IN_A_CLONE, ROOT, RunbookShell
 from tests.support import zygote
+from tests.support.git import commit_all
 from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -90,8 +91,12 @@ def with_free_ports(text: str) -> str:
 def shell(tmp_path: Path) -> Iterator[OperatorShell]:
     """A shell in a fresh clone, with Python but without Medlock on the PATH."""
     shutil.copytree(ROOT, tmp_path / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
+    shutil.copy(ROOT / ".gitignore", tmp_path / "clone")
+    commit_all(tmp_path / "clone")
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
+    for program in filter(None, map(shutil.which, ("cargo", "rustc"))):
+        (tmp_path / "bin" / Path(program).name).symlink_to(program)
     # Python compiles the modules that it imports, so pip need not compile all of them.
     setup = "unset PYTHONPATH PYTHONDONTWRITEBYTECODE VIRTUAL_ENV; export PIP_COMPILE=0; cd clone"
     (tmp_path / "shell").write_text(setup, "utf-8")
@@ -124,3 +129,13 @@ def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) 
     listed = {(each["name"], each["version"]) for each in components}
     assert locked < listed
     assert "preact" in dict(listed)
+
+    has_rust = shutil.which("cargo") is not None
+    assert ("ed25519-zebra" in dict(listed)) == has_rust
+    assert any(release.glob("*-py3-none-manylinux_*.whl")) == has_rust
+    log = (shell.folder / "consortium" / "hospital-a.log").read_text()
+    assert ("verifying signatures in batches" in log) == has_rust
+    pure = shell.run("python -m zipfile --list medlock-*-any.whl")
+    assert "static/vendor/preact/" in pure
+    assert "chain/native/" not in pure
+    assert "chain/native/Cargo.lock" in shell.run("tar --list --file medlock-*.tar.gz")
