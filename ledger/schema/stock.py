@@ -100,7 +100,8 @@ class Loan(Record, frozen=True):
 class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
-    out of containers on hold. The member can ship neither that nor what is unverified."""
+    out of containers on hold. The member can ship neither that nor what is unverified. Draws up
+    to `forgotten_ms` may be missing from `draws`."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
@@ -109,6 +110,7 @@ class CardEntry(Record, frozen=True):
     barred: Unsigned = 0
     draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
     loans: Annotated[tuple[Loan, ...], Meta(max_length=DRAWS_MAX)] = ()
+    forgotten_ms: Milliseconds = 0
 
 
 class BlockedEntry(Record, frozen=True):
@@ -168,7 +170,15 @@ class FilledEntry(Record, frozen=True):
 
 
 class CountedEntry(Record, frozen=True):
-    """The event time of a member's latest count of any lot."""
+    """The event time of a member's latest count of any lot, and the block time at which an event of
+    one of its containers last arrived out of order."""
+
+    at_ms: Milliseconds
+    late_ms: Milliseconds = 0
+
+
+class RecountEntry(Record, frozen=True):
+    """Only a count after the event time `at_ms` makes a member's stock of a lot certain."""
 
     at_ms: Milliseconds
 
@@ -254,6 +264,8 @@ PACKED_AMOUNT: Final = Table(
     "bulk/", PackedAmountEntry, terminated("container") + uint64("event") + text("class")
 )
 """How each event changed the amount of a lot directly in a container, for shipment files."""
+RECOUNT: Final = Table("recount/", RecountEntry, terminated("member") + text("class"))
+"""The lots of each member for which a limit kept the ledger from working out a late event."""
 UNNAMED: Final = MeteredTable(
     "unnamed/", UnnamedEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
 )

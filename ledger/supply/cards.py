@@ -14,7 +14,15 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import LOT
-from ledger.schema.stock import CARD, CARD_LINES_MAX, Balance, CardEntry, CardLine
+from ledger.schema.stock import (
+    CARD,
+    CARD_LINES_MAX,
+    RECOUNT,
+    Balance,
+    CardEntry,
+    CardLine,
+    RecountEntry,
+)
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
@@ -29,6 +37,13 @@ _KEPT: Final[tuple[Status, ...]] = (
 
 def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
     return CARD.get(state, member, lot) or _BLANK
+
+
+def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
+    """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`."""
+    old = RECOUNT.get(state, member, lot)
+    if old is None or old.at_ms < at_ms:
+        RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
 
 
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
@@ -194,9 +209,13 @@ def post(
         raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
     draws = tuple([each for each in card.draws if each.at_ms > opening.at_ms])
+    dropped = [each.at_ms for each in card.draws if each.at_ms <= opening.at_ms]
+    forgotten_ms = max([card.forgotten_ms, *dropped])
     loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
     lines = card.lines[-CARD_LINES_MAX:]
-    card = CardEntry(opening, lines, card.lost - found, unverified, card.barred, draws, loans)
+    card = CardEntry(
+        opening, lines, card.lost - found, unverified, card.barred, draws, loans, forgotten_ms
+    )
     _check_range(card)
     CARD.put(state, member, lot, entry=card)
 

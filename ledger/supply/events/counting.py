@@ -35,7 +35,7 @@ def count(context: EventContext) -> None:
             context.recounts[member, name] = None
         else:
             latest = COUNTED.get(state, member) or CountedEntry(0)
-            COUNTED.put(state, member, entry=CountedEntry(max(latest.at_ms, at_ms)))
+            COUNTED.put(state, member, entry=replace(latest, at_ms=max(latest.at_ms, at_ms)))
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
             unpack_loss(context, name, lot.unit or "")
             context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.

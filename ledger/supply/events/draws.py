@@ -18,6 +18,7 @@ from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import return_implied
+from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.relocating import Place, move_to, packed_in, place_in
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.packed_amounts import containers_at, update_index
@@ -28,6 +29,8 @@ from ledger.supply.timeline import Move
 def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:
     """Remembers a draw by a member."""
     state, card = context.state, context.card(member, lot)
+    if card.draws[DRAWS_MAX - 1 :]:
+        card = replace(card, forgotten_ms=max(card.forgotten_ms, card.draws[0].at_ms))
     context.cards[member, lot] = replace(card, draws=(*card.draws[1 - DRAWS_MAX :], draw))
     if draw.container is not None:
         for item in (draw.container, *custody(context, draw.container).containers):
@@ -36,11 +39,22 @@ def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:
                 DRAWN.put(state, item, entry=DrawnEntry((*lots[1 - DRAWS_MAX :], lot)))
 
 
+def _drawn_lots(context: EventContext, item: str) -> list[str]:
+    """Returns the lots that may have been drawn from `item`, at any depth."""
+    lots = (DRAWN.get(context.state, item) or DrawnEntry(())).lots
+    older = lots_in(context, item) if len(lots) == DRAWS_MAX else ()
+    return list(dict.fromkeys([*lots, *older]))
+
+
 def refill(context: EventContext, item: str) -> None:
     """Puts back what later events were assumed to have taken out of `item`, at any depth."""
     member, entry = context.organization, context.state.read(ITEM.key(item), ITEM)
-    drawn = DRAWN.get(context.state, item) if entry and entry.contains else None
-    for lot in drawn.lots if drawn and item not in context.skipped else ():
+    if not (entry and entry.contains) or item in context.skipped:
+        return
+    for lot in _drawn_lots(context, item):
+        if context.card(member, lot).forgotten_ms > context.at_ms:
+            for each in filter(None, (member, context.action.receiver)):
+                cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
         for draw in context.card(member, lot).draws:
             if draw.container is not None and draw.at_ms > context.at_ms:
                 found = custody(context, draw.container)
@@ -54,7 +68,7 @@ def yield_to_unpacking(context: EventContext) -> None:
     member, container = context.organization, context.action.parent
     if context.rule.effect != "unpack" or container is None:
         return
-    for lot in (DRAWN.get(context.state, container) or DrawnEntry(())).lots:
+    for lot in _drawn_lots(context, container):
         _yield_later(context, container, lot)
     for quantity in context.action.quantities:
         lot, wanted = quantity.item_class, millionths(quantity.amount)
@@ -97,12 +111,17 @@ def put_back_spare(context: EventContext) -> None:
             context.settle()
         for draw in context.card(member, lot).draws[::-1]:
             _put_back(context, member, lot, draw, _spare(context, member, lot, draw))
+        if (card := context.card(member, lot)).forgotten_ms > context.at_ms:
+            since_ms = max(card.forgotten_ms, card.opening.at_ms + 1)
+            if cards.spare_since(context.state, member, lot, since_ms) > 0:
+                cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
 
 
 def _draw_instead(context: EventContext, member: str, lot: str, loan: Loan) -> None:
     """Draws what a member needs to repay a loan from containers that it had at the time."""
     update_index(context.state)
-    for container, _ in list(islice(containers_at(context.state, lot, member), DRAWS_MAX)):
+    found = list(islice(containers_at(context.state, lot, member), DRAWS_MAX + 1))
+    for container, _ in found[:DRAWS_MAX]:
         last, _ = context.timeline.locate(container, loan.at_ms)
         spare = cards.spare_since(context.state, member, lot, loan.at_ms)
         if spare < 0 or last is None or last.holder != member or custody(context, container).holds:
@@ -112,6 +131,9 @@ def _draw_instead(context: EventContext, member: str, lot: str, loan: Loan) -> N
         if (count := min(loan.count - spare, *levels)) > 0:
             note_draw(context, member, lot, Draw(loan.at_ms, count, container))
             fillings.change(context, container, lot, Filling(loan.at_ms, member, -count))
+    if found[DRAWS_MAX:] and cards.spare_since(context.state, member, lot, loan.at_ms) < loan.count:
+        for each in (member, loan.lender):
+            cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
 
 
 def _spare(context: EventContext, member: str, lot: str, draw: Draw) -> int:

@@ -504,7 +504,7 @@ class EventContext:
             changes.setdefault(lot, {})[member] = 0
             if is_own and cards.card_of(self.state, member, lot).unverified:
                 self.overdrawn[lot] = None
-            if (card.draws or card.loans) and card.lines[-1].at_ms > since_ms:
+            if (card.draws or card.loans or card.forgotten_ms) and card.lines[-1].at_ms > since_ms:
                 self.drawing[member, lot] = None
             if any(it.counted is not None and it.at_ms > since_ms for it in card.lines):
                 self.recounts[member, lot] = None

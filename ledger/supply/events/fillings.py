@@ -25,12 +25,13 @@ from ledger.schema.stock import (
     PackedChange,
 )
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-from ledger.supply.cards import past_stock
+from ledger.supply.cards import ask_for_count, past_stock
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import (
     LOT_COST,
     changed_contents,
+    holder_of,
     overtaken,
     quarantine_left,
     repack,
@@ -44,6 +45,12 @@ _NONE: Final = FillingsEntry(())
 
 def fillings_of(context: EventContext, container: str, lot: str) -> tuple[Filling, ...]:
     return (FILLINGS.get(context.state, container, lot) or _NONE).lines
+
+
+def is_forgotten(context: EventContext, container: str, lot: str, at_ms: int) -> bool:
+    """Returns True if some fillings after `at_ms` may no longer be kept."""
+    lines = fillings_of(context, container, lot)
+    return len(lines) == FILLINGS_MAX and at_ms < lines[0].at_ms
 
 
 def latest_ms(context: EventContext, container: str, lot: str) -> int:
@@ -140,6 +147,7 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     """Puts `new` among the fillings of a container that now has `inside` of a lot, and corrects
     the later ones. Returns by how much `inside` changes."""
     lines = fillings_of(context, container, lot)
+    _warn_if_forgotten(context, container, lot, new)
     earlier = [each for each in lines if each.at_ms <= new.at_ms]
     later = list(lines[len(earlier) :])
     if (entry := ITEM.get(context.state, container)) and entry.dated_ms > new.at_ms:
@@ -174,6 +182,15 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     _date_trips(context, container, lot, level - inside, (new.at_ms, context.now_ms))
     FILLINGS.put(context.state, container, lot, entry=FillingsEntry(tuple(earlier[-FILLINGS_MAX:])))
     return level - inside
+
+
+def _warn_if_forgotten(context: EventContext, container: str, lot: str, new: Filling) -> None:
+    """Asks a container's users to count, if `new` may change fillings that are no longer kept."""
+    if is_forgotten(context, container, lot, new.at_ms):
+        lines = fillings_of(context, container, lot)
+        holder = holder_of(context, custody(context, container))
+        for member in dict.fromkeys([holder, *(it.member for it in (new, *lines))]):
+            ask_for_count(context.state, member, lot, context.now_ms - 1)
 
 
 def _idle_emptyings(

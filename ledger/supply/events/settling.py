@@ -168,6 +168,11 @@ def settle_missing(context: EventContext) -> None:
             course = course_of(context, item)
             if course is not None and course.end != course.start:
                 _settle(context, item)
+                found, goods = custody(context, item), Tally()
+                if found.shipment is not None and found.custodian == entry.custodian:
+                    # The sender keeps custody of a shipment, but its stock has lost the goods.
+                    context.tally(item, found.entry, goods)
+                    context.corrected.setdefault(found.custodian, Tally()).add(goods.contents(), -1)
 
 
 def _settle(context: EventContext, item: str) -> SettledEntry | None:

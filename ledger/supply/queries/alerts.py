@@ -34,10 +34,11 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED, DEBTS
+from ledger.schema.stock import CORRECTED, DEBTS, RECOUNT
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
+from ledger.supply.cards import balance_of, card_of
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
@@ -79,6 +80,7 @@ SupplyAlertKind = Literal[
     "suspect",
     "verification",
     "stock.low",
+    "stock.uncertain",
     "notice.shortage",
     "notice.offer",
     "notice.need",
@@ -100,6 +102,7 @@ SupplyAlertKind = Literal[
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
+- `stock.uncertain`: the ledger could not work out a late event, so the lot must be counted again
 - `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
   on, or another member's need for one that would otherwise expire in this member's stock
 """
@@ -393,6 +396,15 @@ def _corrections(view: View, after: bytes) -> Found:
         yield key, (alert,) if view.at_ms < alert.since_ms + CORRECTED_MS else ()
 
 
+def _recounts(view: View, after: bytes) -> Found:
+    prefix = RECOUNT.prefix_for(view.member)
+    for key, raw in view.state.scan(prefix, after):
+        lot, at_ms = key[len(prefix) :].decode("ascii"), RECOUNT.decode(raw).at_ms
+        card = card_of(decoded(view.state), view.member, lot)
+        is_due = card.lines and (balance_of(card.opening, card.lines).counted_ms or 0) <= at_ms
+        yield key, (SupplyAlert("stock.uncertain", lot, at_ms, ()),) if is_due else ()
+
+
 def _is_regulator(view: View) -> bool:
     viewer = ORGANIZATION.get(decoded(view.state), view.member)
     return viewer is not None and viewer.role == "regulator"
@@ -429,6 +441,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _debts,
     _detours,
     _corrections,
+    _recounts,
     _expired,
     _verifications,
     _incoming,

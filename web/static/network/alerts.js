@@ -127,7 +127,7 @@ function goodsAlert(session, { kind, subject, details }) {
   const stock = href("goods/stock", { id: subject });
   if (kind.startsWith("notice.") || ABOUT_A_LOT.has(kind))
     return { text, about: `${goodsName(subject)} · ${session.nameOf(details[0])}`, link: stock };
-  if (kind === "stock.low") return { text, about: goodsName(subject), link: stock };
+  if (kind.startsWith("stock.")) return { text, about: goodsName(subject), link: stock };
   const code = ["suspect", "verification"].includes(kind) ? details[0] : subject;
   return { text, about: goodsName(code), link: href("goods/trace", { code }) };
 }

@@ -552,6 +552,14 @@ def test_a_pack_that_was_sent_back_between_two_corrections_is_no_loss(
     assert [name for name in "abc" if chain.custody(pack(name)).holds] == ["a", "b"]
 
 
+def test_a_sender_is_told_when_a_receiver_completes_its_shipping(chain: SupplyHarness) -> None:
+    shipping, mistake, use = begin(chain, "M shipping c case H, M receiving c, H dispensing c")
+    assert chain.capture(*mistake) == chain.capture(*shipping) == chain.declare(*mistake) == OK
+    assert chain.capture(*use) == OK
+    found = alerts(chain.state, "manufacturer", chain.timestamp_ms, 9).alerts
+    assert [it.details for it in found if it.kind == "shipment.corrected"] == [("hospital",)]
+
+
 @pytest.mark.parametrize("cover", ["M storing a", "M receiving c", "M unpacking case c"])
 def test_a_copy_that_may_be_a_round_trip_raises_an_alert(chain: SupplyHarness, cover: str) -> None:
     text = f"M shipping c P, P receiving c, {cover}, M shipping c H, H receiving c, P dispensing c"

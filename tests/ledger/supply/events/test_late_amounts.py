@@ -9,7 +9,10 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import SupplyCapture
+from ledger.schema.stock import DRAWS_MAX
 from ledger.state import decoded
+from ledger.supply import cards, timeline
+from ledger.supply.events import draws, fillings, recounting
 from ledger.supply.holdings import Moves
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
@@ -259,6 +262,101 @@ def test_a_difficult_order_gives_the_true_stock(
     lines, real = text.split(", "), Bags()
     assert all(map(real.happen, lines))
     assert not faults(chain, lines, [int(it, 16) for it in order], real)
+
+
+def uncertain(chain: SupplyHarness) -> str:
+    """Returns the letters of the members that are asked to count again."""
+    return "".join(
+        letter
+        for letter, member in MEMBERS.items()
+        for it in alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+        if (it.kind, it.subject) == ("stock.uncertain", lot())
+    )
+
+
+TRIP = (
+    "H packing case 4, H shipping case P, P receiving case, H stock_taking 5, P shipping case H, "
+    "H receiving case, H unpacking case 1, H unpacking case 1, H unpacking case 1"
+)
+DOSES = "H dispensing 1, H dispensing 1, H dispensing 1"
+LIMITS = {
+    "containers": ((recounting, "CONTAINERS_MAX", 0), TRIP, "036781245", "H"),
+    "count last": ((recounting, "CONTAINERS_MAX", 0), TRIP, "067812453", "H"),
+    "moved": ((recounting, "MOVED_MAX", 0), TRIP, "036781245", "H"),
+    "history": ((timeline, "LOOK_BACK_MAX", 3), TRIP, "012465783", "H"),
+    "fillings": ((fillings, "FILLINGS_MAX", 2), TRIP, "036781245", "H"),
+    "card": ((cards, "CARD_LINES_MAX", 3), TRIP, "036781245", "H"),
+    "late filling": (
+        (fillings, "FILLINGS_MAX", 2),
+        "H packing case 1, H packing case 2, H unpacking case, H packing case 1, H packing case 3",
+        "02341",
+        "H",
+    ),
+    "shipped draws": (
+        (draws, "DRAWS_MAX", 2),
+        f"H packing case 5, H packing tote 5, H shipping case P, {DOSES}, P receiving case",
+        "0134526",
+        "HP",
+    ),
+    "loan": (
+        (draws, "DRAWS_MAX", 0),
+        (
+            "H packing case 5, H packing tote 5, H unpacking case 2, H shipping case tote P, "
+            "P receiving case tote, P unpacking case, P dispensing 5"
+        ),
+        "0134562",
+        "HP",
+    ),
+    "spare draws": (
+        (draws, "DRAWS_MAX", 2),
+        f"H packing case 5, H dispensing 5, H receiving 5 returned, {DOSES}",
+        "013452",
+        "H",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", LIMITS)
+def test_a_limit_asks_for_a_count(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    limit, text, order, expected = LIMITS[name]
+    *story, (who, count) = begin(chain, f"{text}, H stock_taking 10")
+    start, late = dict(chain.state.scan(b"")), [story[int(at)] for at in order]
+
+    def asked_after(events: Story) -> str:
+        chain.state = DictState(dict(start))
+        assert [chain.capture(*each) for each in events] == [OK] * len(events)
+        return uncertain(chain)
+
+    assert not asked_after(late)
+    monkeypatch.setattr(*limit)
+    assert not asked_after(story)
+    assert asked_after(late) == expected
+    count = replace(count, event_time_ms=chain.timestamp_ms)
+    assert chain.capture(who, count) == OK
+    assert uncertain(chain) == expected.replace("H", "")
+    assert chain.declare(who, count) == OK
+    assert uncertain(chain) == expected
+
+
+@pytest.mark.parametrize("pallet", ["urn:pallet", "urn:rack"])
+def test_a_late_pallet_leaves_with_every_lot(chain: SupplyHarness, pallet: str) -> None:
+    maker, names = "manufacturer", [f"L{it:02}" for it in range(DRAWS_MAX + 1)]
+    for name in names:
+        for case in ("urn:case", "urn:tote"):
+            bag = quantities((lot(name), 1, 0, ""))
+            assert chain.commission(maker, lot=name, quantities=bag).ok
+            assert chain.pack(maker, case, quantities=bag).ok
+    assert chain.pack(maker, "urn:pallet", "urn:case").ok
+    assert chain.pack(maker, "urn:rack", "urn:tote").ok
+    at_ms = chain.timestamp_ms
+    assert chain.observe(maker, "storing", "urn:rack").ok
+    for name in names:
+        assert chain.ship(maker, "pharmacy", quantities=quantities((lot(name), 1, 0, ""))).ok
+    assert chain.ship(maker, "hospital", pallet, event_time_ms=at_ms, heavy=True) == OK
+    ((_, shipment),) = items.shipments_to(chain.state, "hospital", 9)
+    assert len(shipment.shipped) == len(names)
 
 
 def test_a_late_pallet_leaves_with_what_was_drawn_from_it(chain: SupplyHarness) -> None:

@@ -116,3 +116,19 @@ def test_the_verdict_on_a_kit_names_the_recall_of_its_contents() -> None:
     examined = examine(after(["recall"]), WARD, KIT)
     assert [(each.subject, each.recall) for each in examined.reasons] == [(LOT, person("recall"))]
     assert LOT in examined.findings[0].message
+
+
+@pytest.mark.parametrize("is_received", [False, True])
+def test_a_copy_is_refused_although_its_late_shipping_was_accepted(is_received: bool) -> None:
+    chain, name = SupplyHarness(), pack("a", SMALL)
+    register_group(chain)
+    assert chain.commission(MAKER, name, event_time_ms=0).ok
+    at_ms = chain.timestamp_ms - 100
+    assert chain.ship(MAKER, WARD, name).ok
+    assert not is_received or chain.receive(WARD, name).ok
+    assert chain.ship(MAKER, "pharmacy", name, event_time_ms=at_ms, may_wait=True).ok
+    refusal = ["not_custodian" if is_received else "in_transit"]
+    assert [each.code for each in examine(chain, "pharmacy", name).findings] == refusal
+    assert chain.receive("pharmacy", name, event_time_ms=at_ms + 1, may_wait=True).ok
+    assert [each.code for each in examine(chain, "pharmacy", name).findings] == refusal
+    assert not examine(chain, WARD, name).findings
