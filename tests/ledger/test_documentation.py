@@ -26,6 +26,7 @@ from ledger.schema.goods import (
 from ledger.schema.identity import KeyRotate
 from ledger.schema.stock import NoticePost
 from ledger.state import DecodedState, Overlay
+from ledger.supply.cards import ask_for_count
 from tests.ledger.care_scenario import care_scenario
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
 from tests.ledger.harness import Harness, digest, key, person
@@ -109,6 +110,7 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     blocking = KeyRotate(person("doctor-a"), key("nobody").public, None, 0)
     assert Harness().submit("admin-a", blocking).ok
     supply_scenario(SupplyHarness())
+    ask_for_count(Overlay(DecodedState(care.state)), "hospital-a", lot(), 0)
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")

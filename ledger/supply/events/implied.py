@@ -485,6 +485,10 @@ class _Amounts:
             for each in (container, *found.containers):
                 check_reporting_gap(context, each)
             at_ms = max(self._later_ms or 0, fillings.latest_ms(context, container, name))
+            if not fillings.level_at(context, container, name, context.at_ms):
+                # The container was still empty, so it is a later event that needs its goods.
+                lines = context.card(context.organization, name).lines
+                at_ms = max([at_ms, *(it.at_ms for it in lines[-1:])])
             draws.note_draw(context, context.organization, name, Draw(at_ms, count, container))
             if found.containers and not (found.shipment or custody(context, container).holds):
                 # The case stays on its pallet, in case the draw has to be put back.

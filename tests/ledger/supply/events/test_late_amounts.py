@@ -254,6 +254,14 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             ),
             "759a8234601",
         ),
+        (
+            (
+                "H dispensing 6, H packing tote 4, H shipping tote P, P receiving tote, "
+                "P unpacking tote, P compounding 1, P shipping 3 H, H receiving 2, "
+                "H packing case 1, H packing pallet case"
+            ),
+            "1890234567",
+        ),
     ],
 )
 def test_a_difficult_order_gives_the_true_stock(
