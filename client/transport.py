@@ -137,7 +137,7 @@ class Token:
 class Transport:
     """An HTTP connection to one node, either signed in as one principal or anonymous."""
 
-    def __init__(  # noqa: PLR0913 - what differs from a caller's defaults is named
+    def __init__(
         self,
         base: str,
         session: aiohttp.ClientSession,
@@ -147,14 +147,12 @@ class Transport:
         tls: ssl.SSLContext | aiohttp.Fingerprint | None = None,
         public_url: str | None = None,
         now_s: Callable[[], float] = time.time,
-        jitter: Callable[[], float] = random.random,
     ) -> None:
         """Creates a transport. Raises `ApiError` unless the URL `base` is HTTPS or local.
 
         `identity` is the principal ID and signing key to sign in with. `public_url` is the URL that
-        the node advertises, if it differs from `base`. `now_s` returns the Unix time, and `jitter`
-        a random number in [0, 1) that varies the delay between retries. If `tls` is a fingerprint,
-        the node with that certificate is trusted to advertise any URL.
+        the node advertises, if it differs from `base`. `now_s` returns the Unix time. If `tls` is
+        a fingerprint, the node with that certificate is trusted to advertise any URL.
         """
         self._base = _checked_base(base)
         self._session = session
@@ -163,7 +161,6 @@ class Transport:
         self._tls: ssl.SSLContext | aiohttp.Fingerprint | bool = True if tls is None else tls
         self._sign_in_base = _checked_base(public_url or base)
         self._now_s = now_s
-        self._jitter = jitter
         self._token: Token | None = None
         self._signing_in = asyncio.Lock()
 
@@ -417,7 +414,7 @@ class Transport:
         full_s = min(
             retry_policy.backoff_base_s * 2.0 ** min(attempts, 32), retry_policy.backoff_s_max
         )
-        return full_s * (0.5 + self._jitter() / 2)
+        return full_s * (0.5 + random.random() / 2)  # noqa: S311 - not a secret
 
 
 def make_assertion(principal: bytes, key: SigningKey, audience: str, now_s: float, jti: str) -> str:
