@@ -45,6 +45,7 @@ nav:
           - hl7v2.md
           - hl7v2-sources.md
           - epcis.md
+          - late-events.md
           - patient-api.md
           - testing-on-medlock.md
       - Patients and staff: [web-app.md]
