@@ -55,6 +55,7 @@ nav:
       - compliance.md
       - security.md
       - guarantees.md
+      - compatibility.md
       - reliability.md
       - performance.md
       - glossary.md

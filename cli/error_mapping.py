@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from chain.codec import NEWER_FORMAT
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from client.errors import (
     AccessDenied,
@@ -22,6 +23,7 @@ from node.operator.errors import (
     InvalidSetting,
     KeyGrantTimeout,
     MalformedFile,
+    NewerFile,
     NodeBusy,
     NodeUnreachable,
     NotAuthorized,
@@ -111,6 +113,8 @@ _FIX: Final = {
 def explain(error: Exception) -> OperatorError:  # noqa: PLR0911 - one branch per error type
     """Converts any exception raised by a command to an `OperatorError` for display."""
     match error:
+        case WalletError() if error.code == NEWER_FORMAT:
+            return NewerFile(error.cause, origin=error)
         case OperatorError():
             return error
         case Rejected():

@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 
 from chain.block import Header
 from chain.certificate import NEEDS_STATEMENT, Certificate
+from chain.codec import NEWER_FORMAT
 from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.history import HistoryProof
@@ -24,6 +25,7 @@ _GET_HISTORY: Final = (
     "confirm the checkpoint with another member"
 )
 _FIXES: Final = {
+    NEWER_FORMAT: "install a newer version of Medlock; if there is none, the proof is damaged",
     "history.no_checkpoint": "pass the checkpoint for which the history proof was made",
     "history.other_block": _GET_HISTORY,
     "history.other_checkpoint": _GET_HISTORY,

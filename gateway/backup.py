@@ -14,6 +14,8 @@ from typing import Final
 
 import msgspec
 
+from chain.codec import NEWER_FORMAT
+from chain.types import VersionName
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_MAX, lock, unlock
@@ -27,9 +29,10 @@ from gateway.signin.staff_names import STAFF_NAMESPACE
 from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import APPS_FILE, STAFF_FILE, Directory
-from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable
+from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable, NewerFile
 from node.operator.keys import PASSPHRASE
 from node.operator.last_backup import key_files, record_backup
+from node.operator.software import VERSION, is_newer
 from storage.disk import RealDisk
 
 NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
@@ -45,6 +48,12 @@ _PUBLIC_FILES: Final = (
 )
 
 
+class _Origin(msgspec.Struct, frozen=True):
+    """The part of a backup that every version can read."""
+
+    release: VersionName
+
+
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
     decrypts the key files, and `entries` has the (key, value) pairs of the gateway's staff names,
@@ -54,6 +63,7 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     files: dict[str, bytes]
     passphrase: bytes
     entries: dict[str, list[tuple[bytes, bytes]]]
+    release: str = VERSION
 
     def __post_init__(self) -> None:
         if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
@@ -106,13 +116,20 @@ def write_backup(path: Path, backup: Backup, passphrase: bytes) -> None:
 
 
 def read_backup(path: Path, passphrase: bytes) -> Backup:
-    """Decrypts a backup. Raises `BackupUnreadable` for a wrong passphrase or a damaged file."""
+    """Decrypts a backup. Raises `BackupUnreadable` for a wrong passphrase or a damaged file, and
+    `NewerFile` if a newer version made it, whose keys and settings this one may not know."""
     try:
         plain = unlock(_KIND, read_bounded(path, FILE_BYTES_MAX), passphrase)
+        release = msgspec.msgpack.decode(plain, type=_Origin).release
+        if is_newer(release):
+            raise NewerFile(
+                f"Medlock {release} made {path}, but this is version {VERSION}",
+                fix=f"install Medlock {release} or later, or use a backup from before the upgrade",
+            )
         return msgspec.msgpack.decode(plain, type=Backup)
     except (WalletError, msgspec.DecodeError) as error:
         code = error.code if isinstance(error, WalletError) else None
-        if code == "wallet.no_memory":
+        if code in {"wallet.no_memory", NEWER_FORMAT}:
             raise
         if code == "wallet.does_not_open":
             raise BackupUnreadable(f"cannot decrypt {path}") from None

@@ -38,7 +38,7 @@ class StoreTooNew(StoreProblem):
 
 
 class StoreTooOld(StoreProblem):
-    """A pre-release version of Medlock wrote this store."""
+    """This version of Medlock no longer reads the store's format."""
 
 
 class AttachmentMissing(Exception):  # noqa: N818 - reads better without the suffix

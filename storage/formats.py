@@ -31,7 +31,8 @@ def check_format(found: int) -> None:
         cause = f"the store has format {found}, but this software reads only up to {newest}"
         raise StoreTooNew("store.too_new", cause)
     if found < keyspace.FORMAT_VERSION:
-        raise StoreTooOld("store.too_old", "a development version of Medlock wrote this store")
+        cause = f"the store has format {found}, which this software no longer reads"
+        raise StoreTooOld("store.too_old", cause)
 
 
 def convert(pairs: KeyValues, rules_version: int) -> None:

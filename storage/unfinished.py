@@ -111,6 +111,12 @@ class UnfinishedStore(BlockReader):
         disk.sync_directory(self._target.parent)
         return True
 
+    def discard(self) -> None:
+        """Closes and deletes the store."""
+        self.close()
+        shutil.rmtree(self.path)
+        RealDisk().remove(mark_path(self.path))
+
     def close(self) -> None:
         """Closes the database and deletes the temporary files. It can be called repeatedly."""
         self._resources.close()

@@ -14,11 +14,13 @@ from unittest.mock import Mock
 import pytest
 from msgspec import structs
 
+import medlock
 from chain.codec import Record, default_of
 from gateway.database import Primary
 from gateway.plugin import extension_of
 from ledger.rules import TABLES
 from node.api.server.app import ROUTES
+from node.operator.config import SETTINGS
 
 ROOT = Path(__file__).parents[1]
 FROZEN = Path(__file__).with_name("frozen_names.txt")
@@ -88,6 +90,8 @@ def migration_lines(schema: Primary) -> Iterator[str]:
 def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
     paths = (path for each in PACKAGES for path in (ROOT / each).rglob("*.py"))
     found = {line for path in paths for line in names_in(path)}
+    found |= {f"python {name}" for name in medlock.__all__}
+    found |= {f"setting {each.toml}" for each in SETTINGS.values()}
     found |= set(default_lines(Record))
     found |= {f"state {each.prefix.decode()}" for each in TABLES.values()}
     found |= {f"route {it.path} {it.method}" for it in (*ROUTES, *extension_of(Mock()).routes)}

@@ -28,7 +28,7 @@ from node.blocks.chain_file import READ_BYTES, ChainReader
 from node.maintenance.chain_import import ChainImport
 from node.maintenance.chain_verification import CHECKED, verify_chain
 from node.operator.directory import Directory, read_members
-from node.operator.errors import DownloadInterrupted, InvalidArgument, VerificationFailed
+from node.operator.errors import DownloadInterrupted, InvalidArgument, NewerFile, VerificationFailed
 from storage.unfinished import PARTS
 
 chain = click.Group("chain")
@@ -100,7 +100,10 @@ def import_chain(options: ConnectionOptions, file: Path | None) -> None:
                 is_intact = job.finish(bar.to)
             if not is_intact:
                 with Bar("Finding the invalid state entry", job.tip.height) as bar:
-                    job.reject_state(bar.to)
+                    job.reject_state(reader.head.rules_version, bar.to)
+        except NewerFile:
+            job.discard_if_empty()
+            raise
         except VerificationFailed as error:
             raise VerificationFailed(error.cause, fix=job.how_to_continue(), origin=error) from None
         except DownloadInterrupted as error:

@@ -12,7 +12,7 @@ from nacl import bindings, pwhash
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as SodiumRuntimeError
 
-from chain.codec import Codec, Record
+from chain.codec import NEWER_FORMAT, Codec, Record
 from chain.errors import InvalidMessage
 from client.crypto.sealing import Random
 from client.errors import WalletError
@@ -82,7 +82,8 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
     """Decrypts the file `raw`, whose type must be `kind`, such as `medlock-wallet`.
 
     Raises `WalletError`: `wallet.malformed` for another kind of file, or `wallet.does_not_open` for
-    a wrong passphrase or a modified file, which cannot be distinguished.
+    a wrong passphrase or a modified file, which cannot be distinguished. A newer format raises
+    `codec.version_unsupported`.
     """
     file, header = _opened(raw)
     if header.magic != kind:
@@ -121,6 +122,9 @@ def _opened(raw: bytes) -> tuple[_File, _Header]:
         file = _FILE.decode(raw)
         return file, _HEADER.decode(file.header)
     except InvalidMessage as error:
+        # Any text starts with a byte that looks like a version, so look for the header as well.
+        if error.code == NEWER_FORMAT and b"medlock-" in raw[:20]:
+            raise WalletError(error.code, error.cause, "upgrade Medlock", error.field) from None
         raise WalletError(
             "wallet.malformed", error.cause, "specify a wallet file", error.field
         ) from None

@@ -52,7 +52,10 @@ PROBLEMS: Final = {
         "was written by a newer version of Medlock, in a format that this one cannot use",
         f"run that version, or {_REBUILD}",
     ),
-    "database.too_old": ("was written by a development version of Medlock", _REBUILD),
+    "database.too_old": (
+        "has a format that this version of Medlock no longer reads",
+        f"upgrade to each release in turn, or {_REBUILD}",
+    ),
     "database.not_encrypted": (
         "would not be encrypted",
         "uninstall apsw, reinstall apsw-sqlite3mc, delete gateway/gateway.db, and restart the node",

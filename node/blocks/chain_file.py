@@ -12,12 +12,13 @@ from msgspec import Meta
 
 from chain.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Block, Result
 from chain.certificate import Certificate
-from chain.codec import Codec, Record
+from chain.codec import NEWER_FORMAT, Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.types import ChainId, Hash, Height
+from chain.types import ChainId, Hash, Height, RulesVersion
+from ledger.queries import parameters
 from node.operator.directory import describe_invalid
-from node.operator.errors import OperatorError, VerificationFailed
+from node.operator.errors import NewerFile, OperatorError, VerificationFailed
 from storage.blocks import RESULTS, BlockReader
 from storage.errors import StoreDamaged
 from storage.protocols import Store
@@ -30,12 +31,14 @@ PAGE_BYTES: Final = 1 << 16
 
 
 class ChainHead(Record, frozen=True):
-    """The header of an exported chain file, which identifies the network and the last block."""
+    """The header of an exported chain file, which identifies the network and the last block.
+    `rules_version` applies to the block after that."""
 
     magic: Literal["medlock-chain"]
     chain_id: ChainId
     genesis_hash: Hash
     height: Height
+    rules_version: RulesVersion
 
 
 class ChainEntry(Record, frozen=True):
@@ -64,7 +67,8 @@ def export_chain(store: Store, genesis: Genesis, first: int = 1) -> Generator[by
     """Yields a chain export, as chunks of bytes, from height `first` to the current tip."""
     with store.snapshot() as state:
         heights = range(first, state.header.height + 1)
-        yield from export_frames(store, genesis, heights, state.scan(b""))
+        rules_version = parameters(state).rules_version
+        yield from export_frames(store, genesis, heights, state.scan(b""), rules_version)
 
 
 def export_frames(
@@ -72,10 +76,13 @@ def export_frames(
     genesis: Genesis,
     heights: range,
     state: Iterable[tuple[bytes, bytes]],
+    rules_version: int,
 ) -> Iterator[bytes]:
     """Yields a chain export as chunks of bytes: the blocks at `heights`, followed by `state`, the
     keys and values that result from the last block."""
-    head = ChainHead("medlock-chain", genesis.chain_id, genesis.hash, heights.stop - 1)
+    head = ChainHead(
+        "medlock-chain", genesis.chain_id, genesis.hash, heights.stop - 1, rules_version
+    )
     yield msgpack.packb(_HEAD.encode(head))
     for height in heights:
         block, certificate = store.block(height), store.certificate(height)
@@ -148,6 +155,8 @@ class ChainReader:
         try:
             return codec.decode(raw)
         except InvalidMessage as error:
+            if codec is _HEAD and error.code == NEWER_FORMAT:
+                raise NewerFile(f"{self.place}: {error.cause}", origin=error) from None
             raise self.failure(describe_invalid(error)) from None
 
     def _split(self, chunks: Iterable[bytes]) -> Iterator[bytes]:

@@ -21,7 +21,8 @@ from node.blocks.chain_file import ChainEntry, ChainReader, export_frames
 from node.maintenance.chain_verification import execute_export
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, describe_invalid
-from node.operator.errors import ChainExists, DiskFull, VerificationFailed
+from node.operator.errors import ChainExists, DiskFull, NewerFile, VerificationFailed
+from node.operator.software import VERSION
 from node.process.disk_space import disk_capacity
 from storage.blocks import block_changes
 from storage.unfinished import UnfinishedStore
@@ -49,8 +50,13 @@ class ChainImport:
         self._validators = ValidatorSet.decode(stored) if stored else self._genesis.validators
 
     def add_blocks(self, reader: ChainReader, progress: Callable[[int], None]) -> None:
-        """Verifies and stores the blocks not yet imported. Calls `progress` with each height."""
+        """Verifies and stores the blocks not yet imported. Calls `progress` with each height.
+        Raises `NewerFile` if this software could not continue the chain."""
         reader.check_network(self._genesis)
+        if (needed := reader.head.rules_version) > max(RULE_SETS):
+            raise NewerFile(
+                f"the export needs version {needed} of the rules, which Medlock {VERSION} lacks"
+            )
         if self._store.genesis() != GENESIS.encode(self._genesis):
             raise VerificationFailed(f"{self._store.path} belongs to another network")
         if reader.head.height < self.tip.height:
@@ -88,17 +94,20 @@ class ChainImport:
         `progress` is called with the number of parts done."""
         return self._store.finish(progress)
 
-    def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
+    def reject_state(self, rules_version: int, progress: Callable[[int], None]) -> NoReturn:
         """Explains why the imported state does not match the last block, by raising
         `VerificationFailed` for its first incorrect entry.
 
         Finding that entry requires executing all blocks, so it is not named if this software no
-        longer has their rules. `progress` is called with each height.
+        longer has their rules. `rules_version` is from the export's header, and `progress` is
+        called with each height.
         """
         store, genesis, last = self._store, self._genesis, self.tip.height
 
         def frames() -> Iterator[bytes]:
-            exported = export_frames(store, genesis, range(1, last + 1), store.state())
+            exported = export_frames(
+                store, genesis, range(1, last + 1), store.state(), rules_version
+            )
             for number, frame in enumerate(exported):
                 progress(min(number, last))
                 yield frame
@@ -114,6 +123,11 @@ class ChainImport:
             "run the command again, preferably with another member's node or export; it continues "
             f"after block {self.tip.height}. To start from genesis, delete {self._store.path}"
         )
+
+    def discard_if_empty(self) -> None:
+        """Deletes the partly built store, unless it has blocks that another attempt can use."""
+        if not self.tip.height:
+            self._store.discard()
 
     def close(self) -> None:
         self._store.close()

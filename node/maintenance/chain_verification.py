@@ -142,6 +142,8 @@ def _replay(
     for number, (theirs, ours) in enumerate(zip_longest(exported, store.state.scan(b"")), 1):
         if theirs != ours:
             raise VerificationFailed(f"state entry {number} differs from the executed state")
+    if reader.head.rules_version != parameters_of(store.state).rules_version:
+        raise VerificationFailed("the header of the export has the wrong rules version")
     signers = () if tip.certificate is None else tip.certificate.signers
     return VerifiedChain(tip.header, transactions, rejected, signers)
 

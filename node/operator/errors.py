@@ -271,9 +271,12 @@ class DiskFull(OperatorError):
 
 class ObsoleteStoreFormat(OperatorError):
     number, code, kind = "E029", "store.too_old", Kind.MISCONFIGURED
-    cause = "this store was written by a development version of Medlock"
-    why = "the storage format has changed, and pre-release stores cannot be migrated"
-    fix = "create a new network; for a test network, run medlock testnet down --purge"
+    cause = "this store is too old for this version of Medlock"
+    why = "the node has skipped a release, or a development version wrote the store"
+    fix = (
+        "go back to the version that wrote it, and upgrade to each release in turn; for a test "
+        "network, run medlock testnet down --purge"
+    )
 
 
 class NotAuthorized(OperatorError):
@@ -343,8 +346,9 @@ class RulesRetired(OperatorError):
     cause = "these blocks require an earlier version of Medlock"
     why = "a release executes only its own rules version and the previous one; nothing is damaged"
     fix = (
-        "execute these blocks with the release that wrote them; to join a network that has newer "
-        "rules by now, move data/ away and run medlock chain import"
+        "go back to the release that wrote these blocks, and run each release in turn until its "
+        "rules are active; if the network already has newer rules, you can instead move data/ away "
+        "and run medlock chain import"
     )
 
 
@@ -498,6 +502,16 @@ class BackupOutdated(OperatorError):
     fix = (
         "make a new backup, or look for a newer one. If the node is lost and there is none, "
         'restore this one and follow "A backup is older than a key replacement" in docs/keys.md'
+    )
+
+
+class NewerFile(OperatorError):
+    number, code, kind = "E076", "file.too_new", Kind.MISCONFIGURED
+    cause = "a newer version of Medlock wrote this file"
+    why = "this version could misread the file, so it has not used it"
+    fix = (
+        "install the version that wrote the file, or a later one; if there is no newer version, "
+        "the file is damaged, so use another copy"
     )
 
 

@@ -18,7 +18,7 @@ from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as SodiumRuntimeError
 
 from chain.card import Card, sign_card
-from chain.codec import Codec, Record
+from chain.codec import NEWER_FORMAT, Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Member, NodeEntry
 from chain.keys import SigningKey
@@ -32,7 +32,7 @@ from client.wallets.key_replacement import activate_organization_key, with_pendi
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
 from ledger.ids import restored_principal
-from node.operator.errors import InsecurePermissions, KeysUnavailable, NotANodeDirectory
+from node.operator.errors import InsecurePermissions, KeysUnavailable, NewerFile, NotANodeDirectory
 from p2p.tls import Identity
 
 NODE_KEYS: Final = "node.keys"
@@ -332,6 +332,8 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         box = secret.Aead(_derive(passphrase, file.salt, limits))
         return _SECRETS.decode(box.decrypt(file.ciphertext, _AEAD_DOMAIN))
     except InvalidMessage as error:
+        if error.code == NEWER_FORMAT and not raw.isascii():
+            raise NewerFile(f"{path}: {error.cause}", origin=error) from None
         raise KeysUnavailable(
             f"{path} is not a node key file: {error.code}", origin=error
         ) from None

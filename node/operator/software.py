@@ -1,5 +1,7 @@
 """Checks this software version for compatibility with the chain and with peers (ADR 0048)."""
 
+import math
+import re
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from importlib.metadata import version
@@ -19,6 +21,18 @@ VERSION: Final = version("medlock")
 def installed_software() -> SoftwareVersion:
     """Returns the installed version, with the rules and wire versions that it supports."""
     return SoftwareVersion(VERSION, max(RULE_SETS), min(WIRE_VERSIONS), max(WIRE_VERSIONS))
+
+
+def is_newer(release: str) -> bool:
+    """Returns whether `release`, such as "0.2.0" or "0.2.0rc1", follows the installed version. A
+    name of an unknown form counts as newer."""
+    return _order(release) > _order(VERSION)
+
+
+def _order(release: str) -> tuple[float, ...]:
+    found = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:rc(\d{1,9}))?", release)
+    # A final release has no candidate number, and follows all of its candidates.
+    return tuple(map(float, found.groups(math.inf))) if found else (math.inf,)
 
 
 def check_software(

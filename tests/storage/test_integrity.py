@@ -256,7 +256,7 @@ def test_rejects_a_newer_format(grown: Chain) -> None:
 
 def test_rejects_a_pre_release_format(grown: Chain) -> None:
     grown.store._all.write_batch([(keyspace.FORMAT, bytes([1]))])
-    with pytest.raises(StoreTooOld, match="a development version"):
+    with pytest.raises(StoreTooOld, match="no longer reads"):
         LedgerStore.open(grown.store._all)
 
 

@@ -150,6 +150,7 @@ def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) ->
     whole, wallet = FILE.read_bytes(), (NODE / "keys" / keys.SERVICE_WALLET).read_bytes()
     flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in (0, 9, 99, 999)]
     outside = {"time_ms": 0, "files": {"../escaped": b""}, "passphrase": b"", "entries": {}}
+    outside["release"] = "0.0.1"
     hostile = lock(
         "medlock-backup", msgpack.encode(outside), b"correct horse", keys.RANDOM_PASSPHRASE, bytes
     )

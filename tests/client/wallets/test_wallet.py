@@ -71,7 +71,11 @@ def test_detects_flipped_bytes(raw: bytes) -> None:
     for place in places:
         corrupted = bytearray(raw)
         corrupted[place] ^= 1 << (place % 8)
-        assert failure(bytes(corrupted)).code in {"wallet.does_not_open", "wallet.malformed"}
+        assert failure(bytes(corrupted)).code in {
+            "wallet.does_not_open",
+            "wallet.malformed",
+            "codec.version_unsupported",
+        }
 
 
 @pytest.mark.parametrize("cut", [b"", b"\x01", b"{}", b"\x01\x92\xc4\x00\xc4\x00", b"\x02\x90"])
