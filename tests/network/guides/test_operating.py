@@ -123,7 +123,7 @@ def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) 
     release = shell.folder / "clone" / "dist"
     locked = set(re.findall(r"(?m)^(\S+)==(\S+)", (release / "requirements.txt").read_text()))
     assert {"plyvel", "psycopg"} <= dict(locked).keys()
-    assert "pytest" not in dict(locked)
+    assert not {"pytest", "smart-fetch"} & dict(locked).keys()
     assert locked <= set(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "constraints.txt").read_text()))
     components = json.loads((release / "sbom.json").read_bytes())["components"]
     listed = {(each["name"], each["version"]) for each in components}
