@@ -382,9 +382,15 @@ def _lot(event: Event) -> LotFacts | None:
     if len(lots) > 1:
         raise InvalidMessage("facts.lot", "lot", "an event can create only one lot")
     if not lots:
-        if event.item_expiration is not None:
-            raise InvalidMessage("facts.lot", "lot", "an expiry date requires a lot")
-        return None
+        if event.item_expiration is None:
+            return None
+        # The class of a quantity names its lot, so the event need not repeat the number.
+        quantities = event.quantities if is_created else event.output_quantities
+        lots = {each.epc_class.lot for each in quantities}
+        if identifiers or len(lots) != 1 or "" in lots:
+            raise InvalidMessage(
+                "facts.lot", "lot", "an expiry date requires one lot; set cbvmda:lotNumber"
+            )
     # GS1 counts the characters before they are percent-encoded.
     number = lots.pop()
     chars_max = LOT_NUMBER_CHARACTERS_MAX if len(number) <= _LOT_CHARS_MAX else _LOT_CHARS_MAX

@@ -118,6 +118,22 @@ def test_commissioning_facts() -> None:
     assert (action.step, action.disposition) == ("commissioning", "active")
 
 
+@pytest.mark.parametrize(
+    ("event", "items", "field"),
+    [(OBJECT, "epcList", "quantityList"), (TRANSFORMATION, "outputEPCList", "outputQuantityList")],
+)
+def test_expiry_date_applies_to_the_lot_of_a_quantity(
+    event: dict[str, Any], items: str, field: str
+) -> None:
+    one, other, no_lot = (
+        {"epcClass": name, "quantity": 5} for name in (LOT, f"{LOT}1", LOT.removesuffix("/10/L7"))
+    )
+    dated = event | {items: [], "ilmd": {"cbvmda:itemExpirationDate": "2027-12-31"}}
+    assert capture(dated | {field: [one]}).lot == LotFacts("L7", 1_830_297_600_000)
+    for unclear in ({field: [one, other]}, {field: [one, no_lot]}, {field: [one], items: [PACK]}):
+        assert rejection(dated | unclear) == ("facts.lot", "lot")
+
+
 def test_lot_can_come_from_digital_links() -> None:
     links = [f"https://id.gs1.org/01/{GTIN}/10/L7/21/{serial}" for serial in (1, 2)]
     assert capture(modified(OBJECT, epcList=links)).lot == LotFacts("L7", None)
