@@ -49,7 +49,8 @@ from ledger.supply.custody import (
 )
 from ledger.supply.histories import latest
 from ledger.supply.quality.classes import recalls_on
-from ledger.supply.quality.conditions import adverse_term
+from ledger.supply.quality.cold_chain import limits_of
+from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.quarantines import BITS
 from ledger.supply.queries.quality import is_open
 
@@ -213,12 +214,22 @@ def _event_reason(state: DecodedState, item: str) -> Reason | None:
     if that event is not among the item's last 16, or concerned one of its former containers."""
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
+    limits = limits_of(state, entry, CONTAINER.get(state, item))
+    # A reading may be a device's, which places another hold, so a reported problem comes first.
+    reading: Reason | None = None
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
         event = EVENT.get(state, number)
-        term = None if event is None or not event.binding else adverse_term(event)
-        if event is not None and term is not None:
-            return Reason("quarantined", item, event.organization, event.recorded_ms, term)
-    return None
+        if event is None or not event.binding or event.despite_hold:
+            continue
+        reason = Reason("quarantined", item, event.organization, event.recorded_ms)
+        if term := adverse_term(event):
+            return reason._replace(reason=term)
+        extremes_mc = [it for it in (event.min_mc, event.max_mc) if it is not None]
+        if limits and not all(limits.low_mc <= it <= limits.high_mc for it in extremes_mc):
+            reading = reason._replace(reason="temperature")
+        elif reading and verdict_of(event) == "release":
+            break
+    return reading
 
 
 def verifications(

@@ -199,6 +199,25 @@ def test_custodian_quarantines_only_its_own_stock(delivered: SupplyHarness, subj
     assert chain.dispense("pharmacy", ELSEWHERE).code == "supply.quarantined"
 
 
+@pytest.mark.parametrize(
+    ("earlier", "reason"),
+    [((), "temperature"), (("damaged", "conformant"), "temperature"), (("stolen",), "stolen")],
+)
+def test_hold_after_a_manual_reading_names_its_cause(
+    delivered: SupplyHarness, earlier: tuple[str, ...], reason: str
+) -> None:
+    chain = delivered
+    for disposition in earlier:
+        assert chain.observe("hospital", "inspecting", ONE, disposition=disposition) == OK
+    warm: Fields = {"readings": (Reading(None, START_MS, START_MS, 25_000, 25_000),)}
+    given: Fields = {"disposition": "dispensed", "tag": TAG, "despite_hold": True}
+    for step, fields in (("inspecting", warm), ("dispensing", given)):
+        assert chain.observe("hospital", step, ONE, **fields) == OK
+        found = item_summary(chain.state, ONE, START_MS)
+        assert found is not None
+        assert [(it.organization, it.reason) for it in found.reasons] == [("hospital", reason)]
+
+
 def test_hold_on_a_lot_outlasts_corrections_and_returns(delivered: SupplyHarness) -> None:
     chain, named = delivered, some(PACKS, 2)
     report, destroying = (
