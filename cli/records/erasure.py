@@ -26,10 +26,10 @@ _OBSTACLES: Final = {
     "link": "waits for a merge or join to become final",
     "void": "void, because the requester no longer decides about this data",
 }
+_NOT_YOURS: Final = ("erasure.not_approver", "erasure.not_party")
 _NOT_FOR_NOW: Final = (
+    *_NOT_YOURS,
     "erasure.in_progress",
-    "erasure.not_approver",
-    "erasure.not_party",
     "erasure.retention_unmet",
     "scope.erased",
 )
@@ -166,8 +166,11 @@ async def _for_each_part(
                 rejected[part.id.hex()] = error
         parts = await _parts(session, erasure)
         due = [each for each in parts if is_due(each) and each.id.hex() not in rejected]
+        if not due and not steps:
+            # The rejected parts may be another hospital's, so ask why the remaining ones wait.
+            due = [it for it in parts if it.entry.ended_ms is None and it.id.hex() not in rejected]
     if not steps:
-        raise next(iter(rejected.values()))
+        raise min(rejected.values(), key=lambda it: it.code in _NOT_YOURS)
     codes = {part: error.code for part, error in rejected.items()}
     return await _document(session, parts) | steps[-1] | {"steps": len(steps), "rejected": codes}
 
