@@ -47,14 +47,17 @@ ADDITIONS[2] = ((Parameters, "bulletins_max"), (PrincipalEnroll, "ward"), (Role,
 _GET_CODE: Final = SourceFileLoader.get_code
 
 
+def edited(source: str, edits: dict[str, str]) -> str:
+    for before, added in edits.items():
+        assert source.count(before) == 1, f"the source must contain {before!r} once"
+        source = source.replace(before, before + added)
+    return source
+
+
 def _edited_code(loader: SourceFileLoader, module: str) -> CodeType | None:
     if module not in EDITS:
         return _GET_CODE(loader, module)
-    source = loader.get_source(module) or ""
-    for before, added in EDITS[module].items():
-        assert source.count(before) == 1, f"{module} must contain {before!r} once"
-        source = source.replace(before, before + added)
-    return compile(source, loader.path, "exec")
+    return compile(edited(loader.get_source(module) or "", EDITS[module]), loader.path, "exec")
 
 
 # A program or a zygote imports this module before the product. Under pytest, it is too late.

@@ -34,6 +34,13 @@ class NotFoundError(WrongResponseError):
     """A node does not have the requested resource."""
 
 
+def commissioning(serial: str) -> Any:
+    document = json.loads((SAMPLES / "supply" / "commissioning.json").read_bytes())
+    (event,) = document["epcisBody"]["eventList"]
+    event["epcList"] = [f"https://id.gs1.org/01/{GTIN}/21/{serial}"]
+    return document
+
+
 class Client:
     """A principal who uses their organization's node."""
 
@@ -68,10 +75,7 @@ class Client:
             url = next((each["url"] for each in bundle["link"] if each["relation"] == "next"), None)
 
     def commission(self, serial: str) -> None:
-        document = json.loads((SAMPLES / "supply" / "commissioning.json").read_bytes())
-        (event,) = document["epcisBody"]["eventList"]
-        event["epcList"] = [f"https://id.gs1.org/01/{GTIN}/21/{serial}"]
-        self._request("/epcis/events", {}, document)
+        self._request("/epcis/events", {}, commissioning(serial))
 
     def events(self) -> Iterator[Any]:
         url: str | None = "/epcis/events?perPage=100"

@@ -77,6 +77,7 @@ class Host:
     def __init__(self, home: Path, member: str, *, own_clock: bool) -> None:
         self.home = home
         self.member = member
+        self.venv = "venv"
         self.name = f"node.{member}.example"
         self.url = f"https://{self.name}:{8443 if member == PROXIED else 7070}"
         self._preload = FAKETIME if own_clock else ""
@@ -87,7 +88,7 @@ class Host:
     def as_user(self, command: str) -> list[str]:
         """Returns the arguments that run a shell command on this host as the ordinary user."""
         environment = (
-            f"PATH={self.home.parent}/venv/bin:{os.defpath}:/usr/sbin",
+            f"PATH={self.home.parent}/{self.venv}/bin:{os.defpath}:/usr/sbin",
             f"HOME={self.home}",
             f"SSL_CERT_FILE={self.home}/authority/api.pem",
             f"MEDLOCK_PASSPHRASE_FILE={self.home}/passphrase",

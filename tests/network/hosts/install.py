@@ -1,4 +1,4 @@
-"""Installs the wheel and runs the fault campaign or the soak on it. See `scripts/campaign`.
+"""Installs the wheel and runs the fault campaign, soak or upgrade on it. See `scripts/campaign`.
 
 The campaign gets its own network, mounts and process IDs. It therefore changes nothing on this
 machine, and the kernel removes its processes and links however it ends.
@@ -12,19 +12,22 @@ from pathlib import Path
 
 from tests.network.faults.namespaces import unavailable
 from tests.network.hosts.consortium import FAKETIME
+from tests.network.hosts.upgrade.next_release import write_next_release
 from tests.network.transcript import NOT_IN_A_CLONE, ROOT
 from tests.support.programs import UV
 
 ISOLATED = ("unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child")
 
 
-def install(folder: Path) -> None:
+def install(folder: Path, *, next_release: bool = False) -> None:
     """Builds the wheel from a copy of the repository, and installs it in `folder`/venv."""
 
     def uv(*arguments: str | Path) -> None:
         subprocess.run([UV, "--quiet", *arguments], cwd=folder, check=True)
 
     shutil.copytree(ROOT, folder / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
+    if next_release:
+        write_next_release(folder / "clone")
     uv("venv", "--python", sys.executable, "venv")
     uv("build", "--python", "venv", "--wheel", "--out-dir", "dist", "clone")
     (wheel,) = folder.glob("dist/*.whl")
@@ -42,6 +45,8 @@ def main() -> None:
     folder.chmod(0o755)
     install(folder)
     module, *arguments = sys.argv[1:]
+    if module == "upgrade.campaign":
+        install(folder / "next", next_release=True)
     campaign = (sys.executable, "-m", f"tests.network.hosts.{module}", str(folder), *arguments)
     if subprocess.run([*ISOLATED, *campaign], check=False).returncode != 0:
         sys.exit(f"The nodes' directories and logs are in {folder}.")
