@@ -135,7 +135,8 @@ async def serve(
     if tls is None and not _is_loopback(host):
         raise TlsRequired(f"api.listen is {listen}, but TLS is not configured")
     certificate = None if tls is None else load_certificate(tls)
-    web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX)
+    # aiohttp applies this timeout twice before it cancels a request.
+    web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX / 2)
     await web_runner.setup()
     try:
         socket = open_port(host, port)

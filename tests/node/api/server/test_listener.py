@@ -17,7 +17,9 @@ from node.api.server import connection_limits, dispatch, listener
 from node.api.server.app import make_app
 from node.api.server.limits import UNSENT_BYTES_MAX
 from node.api.server.listener import Runner, TlsFiles, serve
+from node.member import DRAIN_S
 from node.operator.errors import OperatorError
+from node.operator.signals import STOP_S
 from tests.node.api.conftest import Node, open_port
 from tests.node.api.helpers import PROXY_HEADER
 from tests.node.api.solo import Clock, Consortium, Solo
@@ -305,6 +307,11 @@ async def test_requests_of_one_client_are_bounded(
         node.solo.commit()
     assert [each.result().status for each in waiting] == [200, 200]
     assert (await node.submit(third.raw)).status == 202
+
+
+async def test_a_waiting_request_cannot_outlast_a_clean_stop(node: Node) -> None:
+    request_s = 2 * node.runner._web_runner._shutdown_timeout  # aiohttp waits twice.
+    assert DRAIN_S + request_s < STOP_S
 
 
 async def test_cleanup_is_idempotent(node: Node) -> None:
