@@ -14,7 +14,6 @@ from pathlib import Path
 
 from testnet.transcript import console_blocks
 from tests.network.harness import NODES
-from tests.network.hosts.clients import Client
 from tests.network.hosts.consortium import HOSPITALS, PROXIED, Consortium, Host, founded, patiently
 from tests.network.hosts.history import Write
 from tests.network.hosts.upgrade.next_release import NEW_COLUMN, NEW_INDEX
@@ -30,7 +29,7 @@ GUIDE = (ROOT / "docs/operating.md").read_text("utf-8").split("\n## Upgrade Medl
 LATE = "manufacturer"
 """The member that runs the old software when the new rules take effect."""
 NEW_RULE = "medlock consortium parameters propose bulletins_max=5 --dir hospital-a"
-SEARCH_PAUSE_S = 2
+SEARCH_PAUSE_S = 10
 log = logging.getLogger(__name__)
 
 
@@ -42,9 +41,9 @@ class Upgrade:
         self.workload = Workload(consortium)
         self.workload.history.planned = ()
         tls = ssl.create_default_context(cafile=consortium.authority.root)
-        self.apps = {each: App(self.hosts[each], tls) for each in HOSPITALS}
-        self.jobs = {each: CaptureJobs(self.hosts[each], tls) for each in (PROXIED, LATE)}
-        self.clients = {each: Client(self.hosts[each], tls) for each in NODES}
+        self.clients = self.workload._services
+        self.apps = {each: App(self.clients[each], tls) for each in HOSPITALS}
+        self.jobs = {each: CaptureJobs(self.clients[each], tls) for each in (PROXIED, LATE)}
         self.events = [Search(each.events, "eventID") for each in self.clients.values()]
         self.searches = self.events + [
             Search(partial(self.clients[each].search, "Encounter?patient.identifier=70412"), "id")
@@ -113,7 +112,7 @@ class Upgrade:
         host.venv, started_s = venv, time.monotonic()
         self._follow_guide(host, slice(2, 4))
         ready_s = time.monotonic() - started_s
-        nodes = json.loads(host.medlock("consortium rules show --json"))["nodes"]
+        nodes = patiently(self.clients[host.member].status)["rules"]["nodes"]
         (software,) = (each["software"] for each in nodes if each["member"] == host.member)
         assert (software == NEW.name) == (venv == NEW_VENV)
         log.info("%s runs %s and was ready after %.0f s", host.member, software, ready_s)
@@ -171,7 +170,7 @@ class Upgrade:
                 pause_s = SEARCH_PAUSE_S
             except OSError as error:
                 log.debug("unavailable: a search: %s", error)
-                pause_s = 0.1  # The first answer after a restart is the likeliest to be wrong.
+                pause_s = 0.3  # The first answer after a restart is the likeliest to be wrong.
 
     def _check_history(self) -> None:
         workload, history = self.workload, self.workload.history
@@ -182,7 +181,8 @@ class Upgrade:
         for host in self.hosts.values():
             shown = json.loads(host.medlock("consortium parameters show --json"))
             assert shown["parameters"]["bulletins_max"] == 5
-            assert "Traceback" not in (host.home / f"{host.member}.log").read_text(), host.member
+            logged = (host.home / f"{host.member}.log").read_text()
+            assert not re.findall("Traceback.*|process.stop_timeout", logged), host.member
         history.acknowledged += [Write("EPCIS", each) for each in self.jobs[LATE].markers.values()]
         log.info("complete searches: %d", sum(each.answers for each in self.searches))
         log.info("capture jobs: %d", sum(len(each.markers) for each in self.jobs.values()))

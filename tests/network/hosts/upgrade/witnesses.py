@@ -35,9 +35,8 @@ class Search:
 class CaptureJobs:
     """A member's EPCIS capture jobs. Only the manufacturer's succeed, but all must be kept."""
 
-    def __init__(self, host: Host, tls: ssl.SSLContext) -> None:
-        self._host, self._tls = host, tls
-        self._client = Client(host, tls)
+    def __init__(self, client: Client, tls: ssl.SSLContext) -> None:
+        self._client, self._host, self._tls = client, client.host, tls
         self._numbers = itertools.count(1_000_000)
         self.markers: dict[str, str] = {}
         """The serial number that each job commissions, by the job's URL."""
@@ -62,14 +61,15 @@ class CaptureJobs:
 class App:
     """The connected app of a newly activated patient."""
 
-    def __init__(self, host: Host, tls: ssl.SSLContext) -> None:
+    def __init__(self, hospital: Client, tls: ssl.SSLContext) -> None:
+        host = hospital.host
         self._host, self._tls = host, tls
         card = host.medlock(f"wallet new ./{host.member}.app --kind app --org {host.member} --json")
         enrolled = host.medlock(f"principal enroll - --timeout {PATIENCE_S}", card)
         self._id = re.findall(r"[0-9a-f]{32}", enrolled)[0]
         settings = f'[{self._id}]\nname = "{NAME}"\nredirect_uris = ["{REDIRECT}"]\n'
         (host.home / host.member / "apps.toml").write_text(settings)
-        hospital, patient = Client(host, tls), {"resourceType": "Patient", "gender": "other"}
+        patient = {"resourceType": "Patient", "gender": "other"}
         self._patient = patiently(lambda: hospital.create(patient, "with-app"))[:32]
         self._connect(_activate(host, self._patient))
 
