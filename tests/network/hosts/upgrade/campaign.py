@@ -148,7 +148,9 @@ class Upgrade:
         """Checks that the old software does not start, and that it changes no file or row."""
 
         def contents() -> tuple[object, ...]:
-            return file_hashes(host.home / host.member), host.member == PROXIED and self._dump()
+            files = file_hashes(host.home / host.member)
+            files.pop(host.home / PROXIED / "medlock.log", None)  # This log belongs to nginx.
+            return files, host.member == PROXIED and self._dump()
 
         host.venv, before = OLD_VENV, contents()
         printed = self.consortium.run(f"medlock run --dir {host.member} || echo exit $?")
