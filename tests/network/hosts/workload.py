@@ -100,10 +100,14 @@ class Workload:
         chart.allergies.clear()
         chart.hospital.host.start()
 
-    def check_service(self) -> None:
-        """Raises OSError unless every writer and reader succeeds once more."""
+    def check_writers(self) -> None:
+        """Raises OSError unless every writer succeeds once more."""
         for protocol, send in self._writers():
             patiently(partial(self._write, self._new_write(protocol), send))
+
+    def check_service(self) -> None:
+        """Raises OSError unless every writer and reader succeeds once more."""
+        self.check_writers()
         for doctor, chart in itertools.product(self._doctors, self._charts):
             patiently(partial(self._read, doctor, chart, -1))
 

@@ -51,7 +51,7 @@ class Upgrade:
         ]
 
     def run(self) -> None:
-        self.workload.check_service()
+        self.workload.check_writers()
         clients = [*self.workload.clients()]
         clients += [partial(self._keep_searching, each) for each in self.searches]
         with ThreadPoolExecutor(len(clients)) as threads:
@@ -119,7 +119,7 @@ class Upgrade:
         for witnesses in (self.apps, self.jobs):
             if host.member in witnesses:
                 patiently(witnesses[host.member].check)
-        self.workload.check_service()
+        self.workload.check_writers()
 
     def _follow_guide(self, host: Host, commands: slice) -> None:
         """Runs some of the commands with which the guide restarts a node."""
