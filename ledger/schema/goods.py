@@ -765,7 +765,9 @@ CONTAINER: Final = MeteredTable(
     "container/", ContainerEntry, text("item"), lambda it: _cost(it.contents)
 )
 """The contents of each container."""
-EMPTIED: Final = Table("emptied/", EmptiedEntry, terminated("item") + uint32("generation"))
+EMPTIED: Final = MeteredTable(
+    "emptied/", EmptiedEntry, terminated("item") + uint32("generation"), lambda it: _cost(it.loose)
+)
 """The state of a container each time it was emptied."""
 HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") + uint32("page"))
 """Earlier events of an item or lot, in fixed-size pages."""
