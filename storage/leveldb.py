@@ -11,7 +11,7 @@ import os
 import shutil
 import struct
 from collections.abc import Iterable, Iterator
-from itertools import takewhile
+from itertools import accumulate, takewhile
 from pathlib import Path
 from threading import Lock
 from typing import Any, BinaryIO, Final, Literal, Self
@@ -28,6 +28,7 @@ WRITE_BUFFER_BYTES: Final = 32 << 20
 BLOCK_CACHE_BYTES: Final = 16 << 20
 TABLE_BYTES: Final = 8 << 20
 OPEN_TABLES_MAX: Final = 256
+_COPIED_BYTES_MAX: Final = 128 << 20
 _BLOOM_BITS: Final = 10
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _OPEN_HERE: Final[set[Path]] = set()
@@ -96,7 +97,11 @@ class LevelKeyValues:
         listed_ns = max(each.stat().st_mtime_ns for each in listings)
         tables = sorted(path.glob("*.ldb"), key=lambda each: (len(each.name), each), reverse=True)
         # LevelDB reuses the names of tables that it had not listed yet when it stopped.
-        unlisted = list(takewhile(lambda each: each.stat().st_mtime_ns >= listed_ns, tables))
+        recent = takewhile(lambda each: each.st_mtime_ns >= listed_ns, map(Path.stat, tables))
+        # After `cp -r`, every table may look recent. Beyond the limit, LevelDB can at worst
+        # overwrite an unlisted table, which it would delete at the next start anyway.
+        totals = accumulate(each.st_size for each in recent)
+        unlisted = tables[: sum(total <= _COPIED_BYTES_MAX for total in totals)]
         for each in (*listings, *unlisted):
             shutil.copyfile(each, scratch / each.name)
         for each in (*tables[len(unlisted) :], *path.glob("*.log")):
@@ -216,7 +221,7 @@ def _open_alone(
             bloom_filter_bits=_BLOOM_BITS,
         )
     except plyvel.IOError as error:
-        if "lock" in str(error).lower():
+        if "IO error: lock " in str(error):
             holder = _lock_holder(path / "LOCK")
             raise _busy(path, f"process {holder}" if holder else "another process") from error
         if "No such file" in str(error):

@@ -1,7 +1,9 @@
 """With Medlock's options, LevelDB reports corruption instead of returning wrong data."""
 
 import errno
+import os
 import resource
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -97,3 +99,24 @@ def test_full_log_file_is_synced_before_the_next_one_has_data(
     assert len(synced) >= 3
     assert synced == sorted(set(used) - {newest()})
     pairs.close()
+
+
+def test_a_failure_to_open_is_not_mistaken_for_a_lock(tmp_path: Path) -> None:
+    path = tmp_path / "medlock"
+    LevelKeyValues.create(path).close()
+    for number in range(10):
+        (path / f"{number:06}.dbtmp").symlink_to("/dev/full")
+    with pytest.raises(OSError, match="No space"):
+        LevelKeyValues.open(path)
+
+
+def test_a_database_that_lost_its_file_times_is_not_copied_whole(tmp_path: Path) -> None:
+    path, scratch = tmp_path / "data", tmp_path / "scratch"
+    with closing(LevelKeyValues.create(path)) as pairs:
+        pairs.write_batch(PAIRS)
+    LevelKeyValues.open(path).close()
+    (table,) = path.glob("*.ldb")
+    os.truncate(table, 256 << 20)  # This also makes the table newer than the manifest.
+    scratch.mkdir()
+    with closing(LevelKeyValues.open_unchanged(path, scratch)):
+        assert sum(each.lstat().st_size for each in scratch.iterdir()) < 1 << 20
