@@ -216,7 +216,19 @@ async def _requests(session: Session, patient: bytes) -> list[list[ListedErasure
 
 async def _parts(session: Session, erasure: bytes) -> list[ListedErasure]:
     """Returns the parts of a request, given its ID or that of a part."""
-    for parts in await _requests(session, owner_of(erasure)):
+    try:
+        requests = await _requests(session, owner_of(erasure))
+    except MedlockError as error:
+        if error.code != "owner.unknown":
+            raise
+        raise NotFound(
+            f"{error.code}: no erasure that you may see has this ID",
+            why="the ID is wrong, or the request was made under a patient ID that you may not see",
+            fix="check the ID; for a joined patient, use the ID of your hospital's part, which "
+            "medlock erasure list --patient ID shows for the patient's ID at your hospital",
+            origin=error,
+        ) from None
+    for parts in requests:
         if any(erasure in {each.id, each.entry.request} for each in parts):
             return parts
     raise NotFound("no erasure has this ID")
