@@ -22,6 +22,7 @@ from node.operator.errors import (
     InvalidArgument,
     InvalidSetting,
     KeyGrantTimeout,
+    LibraryUnavailable,
     MalformedFile,
     NewerFile,
     NodeBusy,
@@ -125,6 +126,8 @@ def explain(error: Exception) -> OperatorError:  # noqa: PLR0911 - one branch pe
             return _reworded(error)
         case ExceptionGroup():
             return explain(error.exceptions[0])
+        case ImportError():
+            return LibraryUnavailable(f"{LibraryUnavailable.cause}: {error}")
         case OSError():
             prefix = f"{error.filename}: " if error.filename else ""
             return FileUnusable(f"{prefix}{error.strerror or type(error).__name__}")

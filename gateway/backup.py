@@ -127,7 +127,7 @@ def read_backup(path: Path, passphrase: bytes) -> Backup:
                 fix=f"install Medlock {release} or later, or use a backup from before the upgrade",
             )
         return msgspec.msgpack.decode(plain, type=Backup)
-    except (WalletError, msgspec.DecodeError) as error:
+    except (WalletError, msgspec.DecodeError, RecursionError) as error:
         code = error.code if isinstance(error, WalletError) else None
         if code in {"wallet.no_memory", NEWER_FORMAT}:
             raise

@@ -515,6 +515,16 @@ class NewerFile(OperatorError):
     )
 
 
+class LibraryUnavailable(OperatorError):
+    number, code, kind = "E077", "python.library_unavailable", Kind.MISCONFIGURED
+    cause = "cannot load a library"
+    why = "a Python package, or a system library that it needs, is missing or damaged"
+    fix = (
+        "install the missing system library (on Debian, libstdc++.so.6 is in libstdc++6), or "
+        "install Medlock again in a new virtual environment"
+    )
+
+
 class InvalidSimulation(OperatorError):
     # For `medlock simulate`, this kind's exit status means that nothing was tested.
     number, code, kind = "E080", "simulator.cannot_run", Kind.UNAVAILABLE

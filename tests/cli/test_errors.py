@@ -106,3 +106,11 @@ def test_exit_code_survives_unwritable_output(tmp_path: Path) -> None:
                 command, stderr=full, stdout=full, check=False, timeout=60, env=environment
             )
             assert ended.returncode == Exit.CONFIG, environment
+
+
+def test_a_library_that_cannot_be_loaded_is_named(tmp_path: Path) -> None:
+    (tmp_path / "plyvel.so").touch()
+    command = [sys.executable, "-m", "cli", "inspect"]
+    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert ended.stderr.startswith("error[E077]")
+    assert "plyvel.so" in ended.stderr

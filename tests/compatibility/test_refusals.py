@@ -52,7 +52,10 @@ def newer_format(name: str, offset: int = 0) -> None:
 
 def backup_of(release: str, **added: object) -> None:
     content = asdict(collect(NODE, NODE.load_config({}, {}).config, 0))
-    plain = msgpack.packb(added | content | {"release": release})
+    encrypt_backup(msgpack.packb(added | content | {"release": release}))
+
+
+def encrypt_backup(plain: bytes) -> None:
     Path("backup.bin").write_bytes(
         lock("medlock-backup", plain, passphrase(), RANDOM_PASSPHRASE, bytes)
     )
@@ -103,6 +106,12 @@ CASES = {
         RESTORE_GATEWAY,
         "file.too_new",
         "9.0.0",
+    ),
+    "deeply nested backup field": (
+        partial(encrypt_backup, b"\x81\xa1x" + b"\x91" * 100_000),
+        RESTORE,
+        "backup.unreadable",
+        "earlier backup",
     ),
     "newer backup format": (partial(newer_format, "backup.bin"), RESTORE, NEWER, "install"),
     "newer export rules": (partial(newer_export, rules=True), IMPORT, "file.too_new", "install"),
