@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from chain.codec import NEWER_FORMAT
 from ledger.codes import INVALID, REJECTIONS
 from ledger.governance.rates import RATES
 
@@ -37,7 +38,7 @@ def test_explanations_match_the_rejection_codes() -> None:
 
 
 def test_explanations_match_the_invalid_input_codes() -> None:
-    decoding = raised(FORMATS, "invalid_field")
+    decoding = raised(FORMATS, "invalid_field") | {NEWER_FORMAT}
     assert set(INVALID) == raised(LEDGER + FORMATS, "InvalidMessage") | decoding | OF_CARDS
 
 
