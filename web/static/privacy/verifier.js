@@ -39,6 +39,7 @@ const GENESIS_BYTES_MAX = 8 << 20;
 const RECEIPT_BYTES_MAX = 256 << 20;
 const HISTORY_BYTES_MAX = 1 << 14;
 const ENTRY_BYTES_MAX = 48 << 20;
+const PARAMETERS_KEY = new TextEncoder().encode("parameters");
 /** The size of the length that follows each of MessagePack's markers for a byte string. */
 const LENGTH_BYTES = new Map([
   [0xc4, 1],
@@ -314,7 +315,8 @@ async function verifyReceipt(raw, genesis, checkpoint) {
  * @returns {Promise<Verified>}
  */
 async function verifyChain(entries, genesis, checkpoint) {
-  const [magic, chainId, genesisHash, height] = array(decode((await entries.next()).value), 4);
+  const next = async () => decode((await entries.next()).value);
+  const [magic, chainId, genesisHash, height, rulesVersion] = array(await next(), 5);
   need(magic === "medlock-chain", "proof.malformed", "head");
   need(
     chainId === genesis.chainId && hex(bytes(genesisHash)) === genesis.hash,
@@ -326,7 +328,6 @@ async function verifyChain(entries, genesis, checkpoint) {
   let changes = 0;
   /** @type {Block | undefined} */
   let last;
-  const next = async () => decode((await entries.next()).value);
   while ((last?.height ?? 0) !== height) {
     const [whole, certificate, results, following] = array(await next(), 4);
     const [header, transactions] = array(whole, 2);
@@ -356,10 +357,16 @@ async function verifyChain(entries, genesis, checkpoint) {
     last = block;
   }
   need(last, "proof.empty", "blocks");
-  // The state follows in pages, of which the last is empty. It is only checked for truncation.
+  // The state follows in pages, of which the last is empty. It is only checked for truncation, and
+  // for the rules version in the head. The parameters leave out version 1, which is the default.
   let page;
-  do [page] = array(await next(), 1);
-  while (array(page).length > 0);
+  let activeVersion;
+  do {
+    [page] = array(await next(), 1);
+    const parameters = array(page).find((entry) => equal(bytes(array(entry)[0]), PARAMETERS_KEY));
+    if (parameters) activeVersion = decode(bytes(parameters[1])).rules_version ?? 1;
+  } while (page.length > 0);
+  need(rulesVersion === activeVersion, "proof.changed", "head");
   need((await entries.next()).done, "proof.malformed", "end");
   return { block: last, changes, chain };
 }
