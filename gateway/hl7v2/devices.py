@@ -10,15 +10,15 @@ from gateway.fhir.names import GOODS_USED
 from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import Segment
 
-_BARCODES: Final = {"OBX": 18, "PRT": 10, "RXA": 25}
+BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25}
 _DETAILS: Final = {"PRT": {"identifier": 16, "lot": 19, "serial": 20}, "RXA": {"lot": 15}}
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:
     """Yields a `GOODS_USED` extension for each barcode or device in `segments` that has not been
     read yet. The details in a segment's other fields describe its first one."""
-    for segment in (each for each in segments if each.name in _BARCODES):
-        position, details = _BARCODES[segment.name], _DETAILS.get(segment.name, {})
+    for segment in (each for each in segments if each.name in BARCODE_FIELDS):
+        position, details = BARCODE_FIELDS[segment.name], _DETAILS.get(segment.name, {})
         if not any(map(segment.is_unread, (position, *details.values()))):
             continue
         goods = [[("identifier", identity(it))] for it in segment.repetitions(position)] or [[]]

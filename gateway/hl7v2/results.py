@@ -15,7 +15,7 @@ from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
-from gateway.hl7v2.devices import unread_goods
+from gateway.hl7v2.devices import BARCODE_FIELDS, unread_goods
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
@@ -190,8 +190,12 @@ def add_other_goods(builder: Builder, message: Message) -> None:
             if any(goods_in(elements)):
                 builder.add(Message([segment]), "Observation", text, elements, **options)
             else:
-                warning = "the device has no GS1 UDI, lot or serial number and was left out"
-                builder.warn(segment, 0, "hl7v2.left_out", warning)
+                position = BARCODE_FIELDS[segment.name]
+                warning = (
+                    f"no resource has the device in {segment.name}-{position}; "
+                    "send its GS1 UDI, lot or serial number"
+                )
+                builder.warn(segment, position, "hl7v2.left_out", warning)
 
 
 def _results(group: Message) -> Iterator[Message]:
