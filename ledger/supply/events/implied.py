@@ -12,6 +12,8 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final, get_args
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.authority import organization_of
@@ -88,7 +90,13 @@ def imply(context: EventContext) -> None:
 def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
     """Unpacks as much of a lot as a count has found missing from the member's containers."""
     context.rule = context.rule._replace(effect="finish")  # A mere observation opens nothing.
-    _Amounts(context).unpack(ClassQuantity(lot, Amount(0, 0, unit)), context.organization)
+    member = context.organization
+    before = context.card(member, lot).draws
+    _Amounts(context).unpack(ClassQuantity(lot, Amount(0, 0, unit)), member)
+    if context.action.event_time_ms > context.at_ms:
+        # A count from a fast clock is dated after its own draws. They would seem needless and be
+        # put back, which would undo the loss.
+        context.cards[member, lot] = replace(context.card(member, lot), draws=before)
 
 
 def cover_overdrafts(context: EventContext) -> None:
