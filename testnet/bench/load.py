@@ -1,5 +1,6 @@
 """Builds and sends benchmark load, which is signed in advance so that only the network is timed."""
 
+import asyncio
 import os
 import time
 from collections.abc import Sequence
@@ -28,6 +29,11 @@ CONTENT: Final = (
 VALID_MS: Final = 3_000_000
 BODY_BYTES: Final = 512 << 10
 _LENGTH_BYTES: Final = 4
+_ENROLLMENTS_MAX: Final = 100
+"""The enrollments in one transaction. Each takes about 1.3 kB."""
+_FULL_S_MAX: Final = 60.0
+_RETRY_S: Final = 0.2
+"""The pause after a full mempool. It is short enough that the network does not run out of work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,11 +78,13 @@ async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wal
     """Enrolls `count` new services of `member` through its node, and returns their wallets."""
     genesis, administrator = load_genesis(testnet.genesis), administrator_of(testnet, member)
     wallets = [new_wallet("service", member, os.urandom) for _ in range(count)]
-    builder = TransactionBuilder(Network(genesis.chain_id, genesis.hash), administrator, os.urandom)
-    for each in wallets:
-        builder.enroll(card(each), ["TREAT"])
+    network = Network(genesis.chain_id, genesis.hash)
     async with operating(testnet, member) as transport:
-        await Client(transport).commit(builder)
+        for start in range(0, count, _ENROLLMENTS_MAX):
+            builder = TransactionBuilder(network, administrator, os.urandom)
+            for each in wallets[start : start + _ENROLLMENTS_MAX]:
+                builder.enroll(card(each), ["TREAT"])
+            await Client(transport).commit(builder)
     return wallets
 
 
@@ -98,10 +106,24 @@ def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
 
 
 async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
-    """Posts the request bodies in `made`, and raises unless every transaction is accepted."""
+    """Posts the request bodies in `made` until every transaction is accepted. Raises
+    `RequestRejected` for any rejection other than a mempool that is full for a short time."""
     for body in made:
-        call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
-        response = await transport.call(call)
-        for line in response.body.splitlines():
-            if b'"accepted"' not in line:
-                raise RequestRejected(f"the node rejected a benchmark batch: {line[:200].decode()}")
+        rest, deadline_s = body, time.monotonic() + _FULL_S_MAX
+        while rest := await _post_batch(transport, rest, may_retry=time.monotonic() < deadline_s):
+            await asyncio.sleep(_RETRY_S)
+
+
+async def _post_batch(transport: Transport, body: bytes, *, may_retry: bool) -> bytes:
+    """Posts one body, and returns a body of the transactions that found the mempool full."""
+    call = Request("POST", "/v1/transactions/batch", {}, body, {"Content-Type": CONTENT_TYPE})
+    response = await transport.call(call)
+    refused, start = [], 0
+    for line in response.body.splitlines():
+        end = start + _LENGTH_BYTES + int.from_bytes(body[start : start + _LENGTH_BYTES], "big")
+        if may_retry and b'"mempool.full"' in line:
+            refused.append(body[start:end])
+        elif b'"accepted"' not in line:
+            raise RequestRejected(f"the node rejected a benchmark batch: {line[:200].decode()}")
+        start = end
+    return b"".join(refused)
