@@ -110,8 +110,10 @@ async def post_batches(transport: Transport, made: Sequence[bytes]) -> None:
     `RequestRejected` for any rejection other than a mempool that is full for a short time."""
     for body in made:
         rest, deadline_s = body, time.monotonic() + _FULL_S_MAX
-        while rest := await _post_batch(transport, rest, may_retry=time.monotonic() < deadline_s):
-            await asyncio.sleep(_RETRY_S)
+        while rest:
+            rest = await _post_batch(transport, rest, may_retry=time.monotonic() < deadline_s)
+            if rest:
+                await asyncio.sleep(_RETRY_S)
 
 
 async def _post_batch(transport: Transport, body: bytes, *, may_retry: bool) -> bytes:

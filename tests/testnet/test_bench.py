@@ -90,3 +90,11 @@ def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
 async def test_benchmark_captures_files_and_receives_a_truckload() -> None:
     taken, memory = await truckload_figures(0.01, lambda _: None)  # It raises if a pack is missing.
     assert (taken.name, memory.unit) == ("capture of a truckload of 400 packs", "MB")
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_the_whole_benchmark_runs() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--scale", "0.02", "--json"]
+    figures = json.loads(subprocess.check_output(command))["figures"]
+    assert {it["name"]: it["value"] for it in figures}["the same from 1,000 senders"] > 0
