@@ -53,7 +53,7 @@ class CardLine(Record, frozen=True):
 
     `change` is the change in stock, and `packed` the change in the part that is in containers.
     Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
-    the stock that a count found.
+    the stock that a count found. For a receipt, `shipped_ms` is the time of the earliest shipping.
     """
 
     at_ms: Milliseconds
@@ -64,13 +64,16 @@ class CardLine(Record, frozen=True):
     counted: Unsigned | None = None
     packed: int = 0
     carried: Unsigned = 0
+    shipped_ms: Milliseconds | None = None
 
 
 class Balance(Record, frozen=True):
-    """A stock card's totals up to `at_ms`. Of the dispensed goods, `drawn` were administered and
-    `ward` were not. `counted_ms` is the time of the latest count."""
+    """A stock card's totals up to `at_ms`. Of the `stock`, `packed` is in containers. Of the
+    dispensed goods, `drawn` were administered and `ward` were not. `counted_ms` is the time of the
+    latest count."""
 
     stock: int
+    packed: int
     ward: Unsigned
     drawn: Unsigned
     at_ms: Milliseconds
@@ -89,12 +92,14 @@ class Draw(Record, frozen=True):
 
 class Loan(Record, frozen=True):
     """`count` millionths that a member was thought to have taken out of a container at `at_ms`,
-    although `lender` had unpacked them before. The lender's card loses them at `booked_ms`."""
+    although `lender` had unpacked them before. The lender's card loses them at `booked_ms`. If the
+    member listed them in its own unpacking, `listed_in` is the container."""
 
     at_ms: Milliseconds
     count: Unsigned
     lender: _Location
     booked_ms: Milliseconds
+    listed_in: Item | None = None
 
 
 class CardEntry(Record, frozen=True):

@@ -8,6 +8,7 @@ are in millionths of the lot's unit.
 """
 
 from collections.abc import Iterable
+from itertools import zip_longest
 from typing import Final
 
 from msgspec.structs import replace
@@ -26,9 +27,9 @@ from ledger.schema.stock import (
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.holdings import NOWHERE, Moves, ended, free_at
+from ledger.supply.holdings import NOWHERE, Moves, ended
 
-_BLANK: Final = CardEntry(Balance(0, 0, 0, 0, None), (), 0, 0)
+_BLANK: Final = CardEntry(Balance(0, 0, 0, 0, 0, None), (), 0, 0)
 _KEPT: Final[tuple[Status, ...]] = (
     *("dispensed", "administered", "destroyed", "decommissioned", "consumed"),
 )
@@ -48,9 +49,10 @@ def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
 
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
     """Returns the balance after `lines`."""
-    stock, ward, drawn = opening.stock, opening.ward, opening.drawn
+    stock, packed, ward, drawn = opening.stock, opening.packed, opening.ward, opening.drawn
     at_ms, counted_ms = opening.at_ms, opening.counted_ms
     for line in lines:
+        packed += line.packed
         ward = max(ward + line.dispensed, 0)
         part = max(min(ward, line.administered), -drawn)
         ward, drawn, at_ms = ward - part, drawn + part, max(at_ms, line.at_ms)
@@ -58,7 +60,7 @@ def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
             stock += line.change + part
             if line.counted is not None:
                 stock, counted_ms = line.counted, line.at_ms
-    return Balance(stock, ward, drawn, at_ms, counted_ms)
+    return Balance(stock, packed, ward, drawn, at_ms, counted_ms)
 
 
 def balance_at(card: CardEntry, at_ms: int) -> Balance:
@@ -78,6 +80,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.counted if new.counted is None else new.counted,
         old.packed + new.packed,
         old.carried + new.carried,
+        min((it.shipped_ms for it in (old, new) if it.shipped_ms is not None), default=None),
     )
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
 
@@ -85,7 +88,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
 def with_receipt(card: CardEntry, at_ms: int, count: int, *, is_packed: bool) -> CardEntry:
     """Returns `card` with up to `count` of the receipts that other events implied moved to `at_ms`,
     the time at which the goods really arrived."""
-    lines, moved = [], 0
+    lines, moved, shippings = [], 0, []
     # An earlier event may have drawn on this delivery because its own was still missing.
     for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
         part = min(line.carried if is_packed else line.implied, count - moved)
@@ -95,29 +98,38 @@ def with_receipt(card: CardEntry, at_ms: int, count: int, *, is_packed: bool) ->
             rest = replace(line, implied=line.implied - part)
         lines.append(replace(rest, change=line.change - part))
         moved += part
-    receipt = CardLine(at_ms, moved, packed=moved if is_packed else 0)
+        if part and line.shipped_ms is not None:
+            shippings.append(line.shipped_ms)
+    shipped_ms = min(shippings, default=None)
+    receipt = CardLine(at_ms, moved, packed=moved if is_packed else 0, shipped_ms=shipped_ms)
     return with_line(replace(card, lines=tuple(lines)), receipt)
 
 
-def doubtful_loss(state: Overlay, member: str, lot: str, at_ms: int) -> int:
-    """Returns how much of what counts have written off an event at `at_ms` may still use. A count
-    can have missed goods only because they left in a case whose events are late."""
-    card = card_of(state, member, lot)
-    if not card.lost:
-        return 0
-    balance, (count, _) = balance_of(card.opening, card.lines), Moves().after(state, lot, member)
-    return card.lost if at_ms < (balance.counted_ms or 0) or count > balance.stock else 0
+def changed_since(old: CardEntry, new: CardEntry) -> int | None:
+    """Returns the time of the first line of `new` that differs from `old`, if there is one."""
+    pairs = zip_longest(old.lines, new.lines)
+    return next((line.at_ms for was, line in pairs if line != was), None)
+
+
+def unpacked_levels(card: CardEntry) -> dict[int, int]:
+    """Returns the unpacked stock after each line, by time. It is negative while overdrawn."""
+    balance, levels = card.opening, {}
+    for line in card.lines:
+        balance = balance_of(balance, [line])
+        levels[line.at_ms] = balance.stock - balance.packed
+    return levels
 
 
 def past_stock(card: CardEntry, at_ms: int) -> int:
-    """Returns the most stock that there can have been at `at_ms`, or -1 if the card has no later
-    lines or does not reach back that far."""
+    """Returns the most stock that there can have been at `at_ms`, apart from what was packed just
+    then. Returns -1 if the card has no later lines or does not reach back that far."""
     later = [each for each in card.lines if each.at_ms > at_ms]
     if not later or at_ms <= card.opening.at_ms:
         return -1
     # A later receipt may have drawn on an earlier delivery, because its own was still missing.
     received = sum([max(each.change, each.implied + each.carried) for each in later])
-    return balance_at(card, at_ms).stock + received
+    before, after = balance_at(card, at_ms - 1), balance_at(card, at_ms)
+    return after.stock - after.packed + max(min(before.packed, after.packed), 0) + received
 
 
 def credit(state: EntryReader, member: str, lot: str, card: CardEntry, at_ms: int) -> int:
@@ -137,23 +149,8 @@ def peak_stock(card: CardEntry) -> int:
     for line in card.lines:
         arrived = balance.stock + line.implied + line.carried
         balance = balance_of(balance, [line])
-        peak = max(peak, arrived, balance.stock)
+        peak = max(peak, arrived, balance.stock, balance.stock - balance.packed)
     return peak
-
-
-def spare_since(state: EntryReader, member: str, lot: str, at_ms: int) -> int:
-    """Returns how much unpacked stock a member has not needed at any time since `at_ms`."""
-    card, (count, loose) = card_of(state, member, lot), Moves().after(state, lot, member)
-    if at_ms <= card.opening.at_ms:
-        return 0
-    later = [each for each in card.lines if each.at_ms > at_ms]
-    balance, packed = balance_at(card, at_ms), count - loose - sum([it.packed for it in later])
-    spare, lost = balance.stock - packed, 0
-    for line in later if spare > 0 else ():
-        balance, packed = balance_of(balance, [line]), packed + line.packed
-        lost = lost if line.counted is None else card.lost  # The count wrote off what was spare.
-        spare = min(spare, balance.stock - packed + lost)
-    return min(spare, free_at(state, lot, member) + lost - card.unverified - card.barred)
 
 
 def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
@@ -163,15 +160,11 @@ def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
 
 
 def post(
-    state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, at_ms: int, had: int
-) -> None:
-    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. `at_ms`
-    is the time of the event. A late event may leave the stock that the member `had` at that time,
-    even if that is too little for later events. The shortfall is unverified until goods come in.
-
-    Raises `Rejected` if the unverified goods that the member has kept, or those that it has passed
-    on, would exceed the whole lot.
-    """
+    state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, *, may_overdraw: bool
+) -> int:
+    """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. If the
+    moves `may_overdraw` the unpacked stock, the shortfall is unverified until goods come in.
+    Returns the member's unverified amount."""
     old, entry = card_of(state, member, lot), LOT.get(state, lot)
     assert entry is not None, "a stocked lot is missing from the state"
     balance, unit = balance_of(card.opening, card.lines), entry.unit or ""
@@ -181,10 +174,7 @@ def post(
 
     written_off, (count, loose) = ended(member, "decommissioned"), moves.after(state, lot, member)
     gain = balance.stock - count
-    if loose < 0 and balance.stock >= 0 and (spare := doubtful_loss(state, member, lot, at_ms)):
-        gain = max(gain, min(-loose, spare))
-    was, was_loose = Moves().after(state, lot, member)
-    if loose < 0 and had >= max((count - loose) - (was - was_loose), 0):
+    if loose < 0 and may_overdraw:
         gain = max(gain, -loose)
     if gain > 0:
         found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
@@ -198,14 +188,7 @@ def post(
     moves.shift(lot, surplus, unit, NOWHERE, member)
 
     unverified = card.unverified + surplus
-    kept = kept_by(state, moves, member, lot) if unverified else 0
-    whole = 0 if entry.amount is None else millionths(entry.amount)
-    if had >= 0 and balance_at(card, at_ms).stock <= whole:
-        # Each line can be one more round trip whose return is still missing.
-        whole = min(whole * len(card.lines), LOT_MILLIONTHS_MAX)
-    if surplus > 0 and max(min(unverified, kept), unverified - kept) > whole:
-        raise Rejected("supply.unverified", "quantities")
-    if kept > LOT_MILLIONTHS_MAX:
+    if unverified and kept_by(state, moves, member, lot) > LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")
     opening = balance_of(card.opening, card.lines[:-CARD_LINES_MAX])
     draws = tuple([each for each in card.draws if each.at_ms > opening.at_ms])
@@ -218,11 +201,33 @@ def post(
     )
     _check_range(card)
     CARD.put(state, member, lot, entry=card)
+    return unverified
+
+
+def check_surplus(
+    state: EntryReader, moves: Moves, member: str, lot: str, at_ms: int, *, is_late: bool
+) -> None:
+    """Rejects a member's own event after `post` if the unverified goods that the member has kept,
+    or those that it has passed on, exceed the whole lot."""
+    card, entry = card_of(state, member, lot), LOT.get(state, lot)
+    kept = kept_by(state, moves, member, lot)
+    whole = 0 if entry is None or entry.amount is None else millionths(entry.amount)
+    if is_late and balance_at(card, at_ms).stock <= whole:
+        # Each line can be one more round trip whose return is still missing.
+        whole = min(whole * len(card.lines), LOT_MILLIONTHS_MAX)
+    if max(min(card.unverified, kept), card.unverified - kept) > whole:
+        raise Rejected("supply.unverified", "quantities")
 
 
 def _check_range(card: CardEntry) -> None:
     """Rejects sums that would overflow, which goods that go back and forth can build up."""
-    sums = [card.lost, card.opening.stock, card.opening.ward, card.opening.drawn]
+    sums = [
+        card.lost,
+        card.opening.stock,
+        card.opening.packed,
+        card.opening.ward,
+        card.opening.drawn,
+    ]
     for line in card.lines:
         sums += (line.change, line.dispensed, line.administered, line.implied)
         sums += (line.packed, line.carried)

@@ -50,14 +50,14 @@ class Debts:
         self._due_ms = self._before.due_ms
         self._debts = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
 
-    def settle(self, borrower: str | None) -> None:
-        """Raises `Rejected` if the moves use unbacked goods, or if a member other than `borrower`
+    def settle(self, borrowers: list[str]) -> None:
+        """Raises `Rejected` if the moves use unbacked goods, or if a member not in `borrowers`
         passes on goods for which there is only its own word."""
         for location, change in self._changes.items():
             if change < 0 and self._debts:
                 self._follow(location)
-        for member in dict.fromkeys(filter(None, (borrower, *map(_owner, self._changes)))):
-            self._balance(member, may_borrow=member == borrower)
+        for member in dict.fromkeys(filter(None, (*borrowers, *map(_owner, self._changes)))):
+            self._balance(member, may_borrow=member in borrowers)
         for debtor, location in self._debts:
             if _is_out(location) and self._changes.get(location, 0) > 0:
                 self._check_limit(debtor)
@@ -86,13 +86,6 @@ class Debts:
                     raise _unverified()
                 self._debts[debtor, target] += part
                 excess -= part
-        # Goods that cancel a member's unverified surplus arrive without raising its stock.
-        sender, receiver, _ = parts_of(source)
-        heirs = [receiver if receiver and receiver in self._changes else sender]
-        if source == sender:  # A late event has moved them straight to another member.
-            heirs = [it for it, gain in self._changes.items() if gain >= 0 and it == _owner(it)]
-        for (debtor, _), part in self._take(here, excess) if heirs else ():
-            self._debts[debtor, heirs[0]] += part
 
     def _balance(self, member: str, *, may_borrow: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""
@@ -105,12 +98,12 @@ class Debts:
         short = card.unverified + card.barred - own - self._total(owed)
         self._take(owed, -short)
         if short > 0:
-            ways = [
-                it for it, gain in self._changes.items() if gain >= short and _owner(it) != member
-            ]
-            if card.barred or not (may_borrow and ways):
+            for way, gain in self._changes.items():
+                if (part := min(gain, short)) > 0 and _owner(way) != member:
+                    self._debts[member, way] += part
+                    short -= part
+            if short or card.barred or not may_borrow:
                 raise _unverified()
-            self._debts[member, ways[0]] += short
             self._due_ms = max(self._due_ms, min(card.lines[-1].at_ms, self._now_ms))
         # A debtor pays with the unbacked goods that it gets, so that a circle of debts cancels out.
         self._debts -= Counter({key: self._debts[key] for key in held if key[0] == member})

@@ -229,6 +229,17 @@ class Timeline:
                     periods.append((outer, move.at_ms, next(ends, end_ms)))
         return list(found)
 
+    def holders(self, item: str, at_ms: int) -> list[str]:
+        """Returns the members that have had `item` since `at_ms`, or a container that it was in."""
+        last, around = self.locate(item, at_ms)
+        found, names = [last.holder] if last else [], [item, *around]
+        for name in names:
+            for move in self.after(name, at_ms):
+                found += (move.member, move.holder)
+                if move.container is not None and move.container not in names:
+                    names.append(move.container)
+        return list(dict.fromkeys(found))
+
     def openings(self, container: str, at_ms: int) -> list[Move]:
         """Returns the implied openings of `container` after `at_ms`."""
         self._moves_of(container)

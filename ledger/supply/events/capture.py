@@ -35,7 +35,6 @@ from ledger.supply.events import (
     observing,
     packing,
     receiving,
-    recounting,
     settling,
     shipping,
     transforming,
@@ -119,19 +118,8 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     settling.settle(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
-    _review_amounts(context)
+    draws.review(context)
     note_corrections(context)
-
-
-def _review_amounts(context: EventContext) -> None:
-    """Corrects the counts and draws that depend on containers' histories, and on each other."""
-    if not context.action.binding:
-        return
-    recounting.recount(context)
-    while (context.drawing or context.refilled) and not context.action.declares_error:
-        draws.put_back_spare(context)
-        draws.close_refilled(context)
-        recounting.recount(context)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
@@ -192,7 +180,6 @@ def apply_event(context: EventContext) -> int | None:
     if context.action.declares_error:
         number = undoing.undo(context)
         context.settle()
-        implied.cover_overdrafts(context)
         return number
     if context.action.binding and is_count(context.action):
         counting.count(context)
@@ -215,7 +202,6 @@ def apply_event(context: EventContext) -> int | None:
         context.skipped.clear()
         leaving = leaving_quarantine(context)
         context.settle()
-        implied.cover_overdrafts(context)
         hold_lots(context, leaving)
         if effect in _ADDING:
             measure(context)
@@ -223,7 +209,6 @@ def apply_event(context: EventContext) -> int | None:
             apply_verdict(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
-    draws.put_back_spare(context)
     finishing.index_stated(context)
     return None
 

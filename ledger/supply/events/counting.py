@@ -32,7 +32,7 @@ def count(context: EventContext) -> None:
         if action.declares_error:
             lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
-            context.recounts[member, name] = None
+            context.review(member, name, 0)
         else:
             latest = COUNTED.get(state, member) or CountedEntry(0)
             COUNTED.put(state, member, entry=replace(latest, at_ms=max(latest.at_ms, at_ms)))

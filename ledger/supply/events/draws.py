@@ -6,11 +6,13 @@ container had already left.
 """
 
 from itertools import islice
+from operator import itemgetter
+from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM, REMARK, SHIPMENT, RemarkEntry
-from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling, Loan
+from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM, REMARK, SHIPMENT_LOOSE, RemarkEntry
+from ledger.schema.stock import DRAWN, DRAWS_MAX, CardLine, Draw, DrawnEntry, Filling, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import class_holds
@@ -18,12 +20,15 @@ from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import return_implied
-from ledger.supply.events.recounting import lots_in
-from ledger.supply.events.relocating import Place, move_to, packed_in, place_in
-from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.events.recounting import had_in_stock, lots_in, recount, review_moved
+from ledger.supply.events.relocating import move_to, packed_in, place_in
+from ledger.supply.events.settling import place_underway
+from ledger.supply.holdings import Moves, free_at, loose_at
 from ledger.supply.packed_amounts import containers_at, update_index
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import Move
+
+_NEVER: Final = 1 << 63
 
 
 def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:
@@ -52,6 +57,8 @@ def refill(context: EventContext, item: str) -> None:
     if not (entry and entry.contains) or item in context.skipped:
         return
     for lot in _drawn_lots(context, item):
+        if any(it.at_ms > context.at_ms for it in context.card(member, lot).lines[-1:]):
+            context.review(member, lot, context.at_ms)
         if context.card(member, lot).forgotten_ms > context.at_ms:
             for each in filter(None, (member, context.action.receiver)):
                 cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
@@ -64,96 +71,204 @@ def refill(context: EventContext, item: str) -> None:
 
 
 def yield_to_unpacking(context: EventContext) -> None:
-    """Puts back the earlier draws on a container that its late unpacking shows to be wrong."""
-    member, container = context.organization, context.action.parent
+    """Puts back the draws on a container whose goods an unpacking has found inside after all."""
+    container, at_ms = context.action.parent, context.at_ms
     if context.rule.effect != "unpack" or container is None:
         return
-    for lot in _drawn_lots(context, container):
-        _yield_later(context, container, lot)
     for quantity in context.action.quantities:
-        lot, wanted = quantity.item_class, millionths(quantity.amount)
-        card = context.card(member, lot)
-        for draw in card.draws[::-1]:
-            if draw.container == container and draw.at_ms <= context.at_ms < card.lines[-1].at_ms:
-                short = wanted - fillings.level_at(context, container, lot, context.at_ms)
-                _put_back(context, member, lot, draw, short)
+        lot = quantity.item_class
+        short = millionths(quantity.amount) - fillings.level_at(context, container, lot, at_ms)
+        for member in context.timeline.holders(container, 0) if short > 0 else ():
+            short -= _Review(context, member, lot).release(container, short)
 
 
-def _yield_later(context: EventContext, container: str, lot: str) -> None:
-    """Puts back the later draws on a container that its late unpacking replaces."""
-    action, member = context.action, context.organization
-    if _has_held(context, member, lot):
-        return
-    left = sum([millionths(it.amount) for it in action.quantities if it.item_class == lot])
-    if not (action.items or action.quantities):
-        left = fillings.level_at(context, container, lot, context.at_ms)
-    for draw in context.card(member, lot).draws:
-        if draw.container == container and draw.at_ms > context.at_ms:
-            _put_back(context, member, lot, draw, left)
-            left -= draw.count
+def review(context: EventContext) -> None:
+    """Corrects the counts and draws on each card whose past the stored event has changed."""
+    review_moved(context)
+    while context.unreviewed:
+        (member, lot), since_ms = min(context.unreviewed.items(), key=itemgetter(1))
+        recount(context, member, lot, since_ms)
+        del context.unreviewed[member, lot]
+        _Review(context, member, lot).step()
+        _close_refilled(context)
 
 
-def _has_held(context: EventContext, member: str, lot: str) -> bool:
-    """Returns True if a member has unpacked goods on hold, which a correction must not move."""
-    return free_at(context.state, lot, member) < loose_at(context.state, lot, member)
+class _Review:
+    """Checks one card's draws and loans against the unpacked stock at their times."""
 
+    def __init__(self, context: EventContext, member: str, lot: str) -> None:
+        self._context = context
+        self._member = member
+        self._lot = lot
+        self._read()
 
-def put_back_spare(context: EventContext) -> None:
-    """Puts back as much of each draw as the event has made unnecessary."""
-    while context.drawing:
-        (member, lot), _ = context.drawing.popitem()
-        if class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN:
-            continue  # The goods would leave the member's quarantine.
-        for loan in () if _has_held(context, member, lot) else context.card(member, lot).loans:
-            _draw_instead(context, member, lot, loan)
-            spare = cards.spare_since(context.state, member, lot, loan.at_ms)
-            fillings.repay(context, member, lot, loan, spare)
-            context.settle()
-        for draw in context.card(member, lot).draws[::-1]:
-            _put_back(context, member, lot, draw, _spare(context, member, lot, draw))
-        if (card := context.card(member, lot)).forgotten_ms > context.at_ms:
-            since_ms = max(card.forgotten_ms, card.opening.at_ms + 1)
-            if cards.spare_since(context.state, member, lot, since_ms) > 0:
-                cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+    def _read(self) -> None:
+        meter = self._context.state.meter
+        assert meter is not None, "only events draw goods"
+        self._card = self._context.card(self._member, self._lot)
+        meter.spend(1 + len(self._card.lines) // 8)
+        self._counts = {it.at_ms for it in self._card.lines if it.counted is not None}
+        self._levels = cards.unpacked_levels(self._card)
+        # A member must use its own containers before it keeps another member's goods.
+        unaided = self._card
+        for loan in self._card.loans:
+            if loan.listed_in is None:
+                unaided = cards.with_line(unaided, CardLine(loan.at_ms, -loan.count))
+        self._own_levels = cards.unpacked_levels(unaided) if self._card.loans else self._levels
 
+    def step(self) -> None:
+        """Gives back what is spare, or else draws what is missing. Either causes a new review."""
+        context, member, lot = self._context, self._member, self._lot
+        is_quarantined = class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
+        if not (is_quarantined or context.action.declares_error):
+            self._give_back()
+        if (member, lot) not in context.unreviewed:
+            self._cover()
+        forgotten_ms = 0 if (member, lot) in context.unreviewed else self._card.forgotten_ms
+        if forgotten_ms > context.at_ms and self._lowest(self._levels, forgotten_ms, _NEVER) > 0:
+            cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
 
-def _draw_instead(context: EventContext, member: str, lot: str, loan: Loan) -> None:
-    """Draws what a member needs to repay a loan from containers that it had at the time."""
-    update_index(context.state)
-    found = list(islice(containers_at(context.state, lot, member), DRAWS_MAX + 1))
-    for container, _ in found[:DRAWS_MAX]:
-        last, _ = context.timeline.locate(container, loan.at_ms)
-        spare = cards.spare_since(context.state, member, lot, loan.at_ms)
-        if spare < 0 or last is None or last.holder != member or custody(context, container).holds:
-            continue
-        times = [max(it.at_ms, loan.at_ms) for it in fillings.fillings_of(context, container, lot)]
-        levels = [fillings.level_at(context, container, lot, it) for it in (loan.at_ms, *times)]
-        if (count := min(loan.count - spare, *levels)) > 0:
-            note_draw(context, member, lot, Draw(loan.at_ms, count, container))
-            fillings.change(context, container, lot, Filling(loan.at_ms, member, -count))
-    if found[DRAWS_MAX:] and cards.spare_since(context.state, member, lot, loan.at_ms) < loan.count:
-        for each in (member, loan.lender):
-            cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
+    def release(self, container: str, count: int) -> int:
+        """Puts back up to `count` of the draws that `container` lacks at the time of the event, if
+        the member may have had other goods. Returns how much."""
+        context, left = self._context, count
+        emptied = [it.at_ms for it in context.timeline.emptyings(container)]
+        since_ms = max([0, *(it for it in emptied if it <= context.at_ms)])
+        for draw in self._card.draws[::-1]:
+            if draw.container == container and since_ms <= draw.at_ms <= context.at_ms:
+                part = self._movable(min(left, draw.count))
+                if self._member == context.organization or part <= self._other_goods(draw):
+                    self._put_back(draw, part)
+                    left -= part
+        return count - left
 
+    def _other_goods(self, draw: Draw) -> int:
+        """Returns the most that the member can have used instead of a draw."""
+        state, lot, member = self._context.state, self._lot, self._member
+        coming = state.scan(SHIPMENT_LOOSE.prefix_for(member, lot), SHIPMENT_LOOSE)
+        return (
+            Moves().after(state, lot, member)[0]
+            + sum([max(it.change, 0) for it in self._card.lines if it.at_ms > draw.at_ms])
+            + sum([millionths(it.amount) for _, it in islice(coming, DRAWS_MAX)])
+        )
 
-def _spare(context: EventContext, member: str, lot: str, draw: Draw) -> int:
-    assert context.state.meter is not None, "only events draw goods"
-    card = context.card(member, lot)
-    context.state.meter.spend(1 + len(card.lines) // 8)
-    spare = cards.spare_since(context.state, member, lot, draw.at_ms)
-    if draw.container is None:
-        is_counted = any(it.counted is not None and it.at_ms >= draw.at_ms for it in card.lines)
-        implied = sum([it.implied for it in card.lines if it.at_ms == draw.at_ms])
-        return min(spare, implied, card.lost if is_counted else spare)
-    if draw.at_ms > (cards.balance_at(card, context.now_ms).counted_ms or draw.at_ms):
-        # An earlier count may have written off loose goods because it included this container.
-        spare = max(spare, cards.doubtful_loss(context.state, member, lot, draw.at_ms))
-    if spare <= 0 or (found := custody(context, draw.container)).holds or found.status != "active":
-        return 0
-    lines = fillings.fillings_of(context, draw.container, lot)
-    # A late unpacking may have left less in the container than was drawn.
-    void = [it.change - it.wanted for it in lines if it.at_ms == draw.at_ms and it.wanted]
-    return spare + sum(void)
+    def _put_back(self, draw: Draw, count: int) -> None:
+        if count > 0:
+            _put_back(self._context, self._member, self._lot, draw, count)
+            self._read()
+
+    def _give_back(self) -> None:
+        for draw in sorted(self._card.draws, key=lambda it: (it.container is not None, -it.at_ms)):
+            self._put_back(draw, self._spare(draw))
+        for loan in self._card.loans:
+            if (spare := self._repayable(loan)) > 0:
+                self._repay(loan, spare)
+                self._read()
+
+    def _lowest(self, levels: dict[int, int], from_ms: int, until_ms: int) -> int:
+        """Returns the lowest level in a period. A count ends it, because that sets a new level."""
+        found = [level for at_ms, level in levels.items() if at_ms <= from_ms][-1:]
+        for line in self._card.lines:
+            if line.at_ms > from_ms:
+                if line.at_ms >= until_ms or line.counted is not None:
+                    break
+                found.append(levels[line.at_ms])
+        return min(found, default=0)
+
+    def _movable(self, count: int) -> int:
+        """Returns how much of `count` can leave the unpacked stock without escaping a hold."""
+        place = self._context.state, self._lot, self._member
+        free = free_at(*place) - self._card.barred
+        return max(count if free == loose_at(*place) else min(count, free), 0)
+
+    def _next_move_ms(self, container: str, at_ms: int) -> int:
+        timeline = self._context.timeline
+        chain = (container, *timeline.locate(container, at_ms)[1])
+        return min([_NEVER, *(it.at_ms for each in chain for it in timeline.after(each, at_ms))])
+
+    def _was_at_hand(self, container: str, at_ms: int) -> bool | None:
+        """Returns True if the member could use `container` at `at_ms`, or None if that is unknown.
+        A delivery can be used before its receipt, but a count does not imply that it arrived."""
+        if at_ms in self._counts:
+            return had_in_stock(self._context, self._member, container, at_ms)
+        last, _ = self._context.timeline.locate(container, at_ms)
+        return last and (last.holder, last.status) == (self._member, "active")
+
+    def _spare(self, draw: Draw) -> int:
+        context, container, at_ms = self._context, draw.container, draw.at_ms
+        if container is None:
+            implied = sum([it.implied for it in self._card.lines if it.at_ms == at_ms])
+            return self._movable(min(implied, self._lowest(self._own_levels, at_ms, _NEVER)))
+        found = custody(context, container)
+        if found.holds or found.status != "active":
+            return 0
+        spare = self._lowest(self._own_levels, at_ms, self._next_move_ms(container, at_ms))
+        if self._was_at_hand(container, at_ms) is False:
+            spare = draw.count
+        # A late unpacking may have left less in the container than was drawn.
+        return self._movable(spare) + fillings.missing_at(context, container, self._lot, at_ms)
+
+    def _repayable(self, loan: Loan) -> int:
+        context, card = self._context, self._card
+        if loan.listed_in is None and loan.at_ms in self._counts:
+            spare = loan.count  # These goods were drawn only to be written off.
+        elif loan.listed_in is None:
+            spare = self._lowest(self._levels, loan.at_ms, loan.booked_ms)
+        else:
+            lent = sum([it.count for it in card.loans if it.listed_in and it.at_ms == loan.at_ms])
+            spare = lent - fillings.missing_at(context, loan.listed_in, self._lot, loan.at_ms)
+        return self._movable(min(spare, loan.count))
+
+    def _repay(self, loan: Loan, count: int) -> None:
+        context, member, lot = self._context, self._member, self._lot
+        loans = [*self._card.loans, replace(loan, count=loan.count - count)]
+        loans.remove(loan)
+        left = tuple([it for it in loans if it.count])
+        context.cards[member, lot] = replace(self._card, loans=left)
+        context.moves.move_loose(context.goods(lot, count), member, loan.lender)
+        context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)
+        context.settle(loan.at_ms, is_correction=True)
+
+    def _shortfalls(self) -> list[int]:
+        """Returns the times at which the unpacked stock was overdrawn by more than was underway.
+        The true receipt of those goods may be waiting, because a later one has taken them."""
+        receipts = [it for it in self._card.lines if it.shipped_ms is not None]
+        found = []
+        for line in self._card.lines:
+            at_ms, level = line.at_ms, self._own_levels[line.at_ms]
+            if level < 0 and line.counted is None and not self._card.loans:
+                underway = (it for it in receipts if (it.shipped_ms or 0) <= at_ms < it.at_ms)
+                level += sum([it.change - it.packed for it in underway])
+            if level < 0:
+                found.append(at_ms)
+        return found
+
+    def _cover(self) -> None:
+        """Draws on the member's containers wherever its unpacked stock was overdrawn."""
+        context, member, lot = self._context, self._member, self._lot
+        if not self._shortfalls():
+            return
+        update_index(context.state)
+        found = list(islice(containers_at(context.state, lot, member), DRAWS_MAX + 1))
+        for container, _ in found[:DRAWS_MAX]:
+            if draw := self._draw_on(container):
+                note_draw(context, member, lot, draw)
+                fillings.change(context, container, lot, Filling(draw.at_ms, member, -draw.count))
+                self._read()
+        if found[DRAWS_MAX:] and (member, lot) not in context.unreviewed:
+            for each in (member, *(it.lender for it in self._card.loans)):
+                cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
+
+    def _draw_on(self, container: str) -> Draw | None:
+        """Returns the draw that covers the first shortfall for which `container` was at hand."""
+        context = self._context
+        for at_ms in () if custody(context, container).holds else self._shortfalls():
+            if not self._was_at_hand(container, at_ms):
+                continue
+            lack = -self._lowest(self._own_levels, at_ms, self._next_move_ms(container, at_ms))
+            if (count := min(lack, fillings.unclaimed(context, container, self._lot, at_ms))) > 0:
+                return Draw(at_ms, count, container)
+        return None
 
 
 def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:
@@ -169,9 +284,10 @@ def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: i
     else:
         fillings.change(context, draw.container, lot, Filling(draw.at_ms, member, count))
         context.refilled[draw.container] = None
+    context.review(member, lot, draw.at_ms)
 
 
-def close_refilled(context: EventContext) -> None:
+def _close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
     took them from there. The event must have been stored."""
     timeline = context.timeline
@@ -214,8 +330,8 @@ def _close(context: EventContext, item: str, outer: str | None, last: Move) -> N
     context.timeline.refresh()
     if outer is not None:
         place = place_in(context, packed_in(context, outer))
-    elif last.holder == member and SHIPMENT.get(context.state, last.number):
-        place = Place(last.member, last.number)
+    elif (last.effect, last.holder) == ("ship", member) and (way := place_underway(context, last)):
+        place = way
     else:
         return
     amounts = Tally(context.container(item).contents).amounts if place.shipment else {}

@@ -4,6 +4,7 @@ It reads and writes items, checks custody and quality holds, attaches field path
 adds up the quantities moved.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
@@ -85,7 +86,6 @@ class EventContext:
         "borrowed",
         "cards",
         "corrected",
-        "drawing",
         "excursion",
         "foreign_prefixes",
         "guard",
@@ -97,9 +97,7 @@ class EventContext:
         "number",
         "onsets",
         "organization",
-        "overdrawn",
         "passed",
-        "recounts",
         "refilled",
         "request",
         "rule",
@@ -108,6 +106,7 @@ class EventContext:
         "state",
         "timeline",
         "unmatched",
+        "unreviewed",
         "unsettled",
         "verdict",
     )
@@ -146,12 +145,8 @@ class EventContext:
         outside supplier cannot release anything."""
         self.cards: dict[tuple[str, str], CardEntry] = {}
         """The stock cards that have changed and are not saved yet, by (member, lot)."""
-        self.overdrawn: dict[str, None] = {}
-        """The lots that the event has moved, and of which the member has an unverified amount."""
-        self.drawing: dict[tuple[str, str], None] = {}
-        """The (member, lot) of each card that has draws, and whose past the event has changed."""
-        self.recounts: dict[tuple[str, str], None] = {}
-        """The (member, lot) of each card that the event has changed before a count."""
+        self.unreviewed: dict[tuple[str, str], int] = {}
+        """The time from which the event has changed the past of each card, by (member, lot)."""
         self.refilled: dict[str, None] = {}
         """The containers into which the event has put back a draw."""
         self.is_held = False
@@ -446,6 +441,15 @@ class EventContext:
         """Adds a line to a stock card."""
         self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
 
+    def redate(self, member: str, lot: str, change: int, from_ms: int, to_ms: int) -> None:
+        """Moves a `change` in the unpacked stock from one time on a stock card to another."""
+        self.note(member, lot, CardLine(from_ms, -change))
+        self.note(member, lot, CardLine(to_ms, change))
+
+    def review(self, member: str, lot: str, since_ms: int) -> None:
+        """Has a card's counts and draws checked after the event (`ledger.supply.events.draws`)."""
+        self.unreviewed[member, lot] = min(since_ms, self.unreviewed.get((member, lot), since_ms))
+
     def goods(self, lot: str, count: int) -> Tally:
         """Returns a tally with `count` millionths of a lot."""
         entry, goods = lot_of(self.state, lot), Tally()
@@ -464,9 +468,7 @@ class EventContext:
             self._line(self.action.event_time_ms, status, wanted, wanted), change=-wanted
         )
         card = cards.with_line(self.card(self.organization, lot), line)
-        stock = cards.balance_of(card.opening, card.lines).stock
-        spare = cards.doubtful_loss(self.state, self.organization, lot, self.at_ms)
-        return 0 if stock >= 0 and spare and 0 < wanted <= loose + spare else count - loose - stock
+        return count - loose - cards.balance_of(card.opening, card.lines).stock
 
     def _line(self, at_ms: int, status: Status, count: int, loose: int) -> CardLine:
         """Returns the stock card line for `count` more goods with `status`, `loose` unpacked."""
@@ -481,35 +483,24 @@ class EventContext:
             return CardLine(at_ms, dispensed=count)
         return CardLine(at_ms, administered=loose if status == "administered" else 0)
 
-    def settle(self, at_ms: int | None = None) -> None:
+    def settle(self, at_ms: int | None = None, *, is_correction: bool = False) -> None:
         """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
-        more from a location than it has. `at_ms` dates them, instead of the event's time."""
+        more from a location than it has, unless they are a correction of the ledger's own guesses.
+        `at_ms` dates them, instead of the event's time."""
         for (lot, location), change in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
             if receiver is None and (change[0] or status == "active"):
                 line = self._line(at_ms or self.action.event_time_ms, status, *change)
                 self.note(member, lot, line)
-        changes: dict[str, dict[str, int]] = {}
-        borrowers: dict[str, str] = {}
-        since_ms = min(at_ms or self.at_ms, self.at_ms)
+        changes: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        borrowers: defaultdict[str, list[str]] = defaultdict(list)
         for (member, lot), card in self.cards.items():
-            is_own = member == self.organization
-            is_new = is_own and not self.action.declares_error
-            had = (
-                cards.credit(self.state, member, lot, card, self.action.event_time_ms)
-                if is_new
-                else -1
-            )
-            cards.post(self.state, self.moves, member, lot, card, self.at_ms, had)
-            changes.setdefault(lot, {})[member] = 0
-            if is_own and cards.card_of(self.state, member, lot).unverified:
-                self.overdrawn[lot] = None
-            if (card.draws or card.loans or card.forgotten_ms) and card.lines[-1].at_ms > since_ms:
-                self.drawing[member, lot] = None
-            if any(it.counted is not None and it.at_ms > since_ms for it in card.lines):
-                self.recounts[member, lot] = None
-            if had >= 0:
-                borrowers[lot] = member
+            if self._post(member, lot, is_correction=is_correction):
+                borrowers[lot].append(member)
+            # Goods that cancel an unverified surplus arrive without raising the stock. Even a gain
+            # of 0 must be listed, or the member's debt would not be checked.
+            left = card.unverified and cards.card_of(self.state, member, lot).unverified
+            changes[lot][member] = max(card.unverified - left, 0)
         self.cards.clear()
         fields = {
             each.item_class: f"quantities[{index}].amount"
@@ -523,13 +514,31 @@ class EventContext:
             self.request, fields, self.at_ms, held_too=self._moves_held, held_first=held_first
         )
         for (lot, location), (count, _) in self.moves.amounts().items():
-            changes.setdefault(lot, {})[location] = count
+            changes[lot][location] += count
         for lot, gains in changes.items():
             debts = Debts(self.state, lot, gains, self.at_ms, self.now_ms)
-            debts.settle(borrowers.get(lot))
-            self.drawing |= {(member, lot): None for member in debts.relieved()}
+            debts.settle(borrowers[lot])
+            for member in debts.relieved():
+                self.review(member, lot, self.now_ms)
         self._note_named_doses()
         self.moves = Moves()
+
+    def _post(self, member: str, lot: str, *, is_correction: bool) -> bool:
+        """Saves a changed stock card. Returns True if its member may run into debt."""
+        state, card, action = self.state, self.cards[member, lot], self.action
+        since_ms = cards.changed_since(cards.card_of(state, member, lot), card)
+        is_reported = member == self.organization and not is_correction
+        may_overdraw = not action.declares_error and (
+            not is_reported or cards.credit(state, member, lot, card, action.event_time_ms) >= 0
+        )
+        unverified = cards.post(state, self.moves, member, lot, card, may_overdraw=may_overdraw)
+        if is_reported and unverified > card.unverified:
+            cards.check_surplus(state, self.moves, member, lot, self.at_ms, is_late=may_overdraw)
+        if since_ms is not None:
+            is_latest = is_reported and min(since_ms, self.at_ms) >= card.lines[-1].at_ms
+            if unverified or card.loans or not is_latest:
+                self.review(member, lot, since_ms)
+        return may_overdraw
 
     def _note_named_doses(self) -> None:
         """Notes the packs that the moves give out or take back by serial number."""

@@ -12,12 +12,14 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import EMPTIED, ITEM
 from ledger.schema.stock import (
+    COUNTED,
     DRAWN,
     DRAWS_MAX,
     FILLED,
     FILLINGS,
     FILLINGS_MAX,
     CardLine,
+    CountedEntry,
     FilledEntry,
     Filling,
     FillingsEntry,
@@ -64,6 +66,16 @@ def level_at(context: EventContext, container: str, lot: str, at_ms: int) -> int
     return Tally(context.container(container).loose).amounts.get(lot, 0) - sum(later)
 
 
+def unclaimed(context: EventContext, container: str, lot: str, at_ms: int) -> int:
+    """Returns how much can leave `container` at `at_ms` without any later unpacking missing it."""
+    level = lowest = level_at(context, container, lot, at_ms)
+    for line in fillings_of(context, container, lot):
+        if line.at_ms > at_ms:
+            level += line.change
+            lowest = min(lowest, level)
+    return lowest
+
+
 def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms: int) -> Tally:
     """Notes that the member packed `goods` at `at_ms`, or unpacked them if `sign` is -1. Returns
     the part of them by which the container's present contents change."""
@@ -77,9 +89,10 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
     inside = Tally(context.container(container).loose).amounts
     for lot, count in goods.amounts.items():
         new = Filling(at_ms, member, sign * count)
+        card = context.card(member, lot)
         part = sign * insert(context, container, lot, new, inside.get(lot, 0))
         if sign > 0 and part < count and not context.action.declares_error:
-            had = past_stock(context.card(member, lot), at_ms)
+            had = past_stock(card, at_ms)
             if count > max(had, loose_at(context.state, lot, member)):
                 raise _not_enough(context, lot)
         if sign > 0:
@@ -122,7 +135,7 @@ def change(context: EventContext, container: str, lot: str, new: Filling) -> Non
     """Carries out the packing or unpacking `new`, wherever `container` is now."""
     inside = Tally(context.container(container).loose).amounts.get(lot, 0)
     repack(context, container, new.member, lot, insert(context, container, lot, new, inside))
-    context.settle(new.at_ms)
+    context.settle(new.at_ms, is_correction=True)
 
 
 def empty_late(context: EventContext, container: str) -> None:
@@ -147,7 +160,7 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     """Puts `new` among the fillings of a container that now has `inside` of a lot, and corrects
     the later ones. Returns by how much `inside` changes."""
     lines = fillings_of(context, container, lot)
-    _warn_if_forgotten(context, container, lot, new)
+    _flag_if_late(context, container, lot, new)
     earlier = [each for each in lines if each.at_ms <= new.at_ms]
     later = list(lines[len(earlier) :])
     if (entry := ITEM.get(context.state, container)) and entry.dated_ms > new.at_ms:
@@ -179,13 +192,18 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
             _correct(context, container, lot, (new, line), -more)
         if line.wanted != 0:
             earlier.append(replace(line, change=moved))
-    _date_trips(context, container, lot, level - inside, (new.at_ms, context.now_ms))
     FILLINGS.put(context.state, container, lot, entry=FillingsEntry(tuple(earlier[-FILLINGS_MAX:])))
     return level - inside
 
 
-def _warn_if_forgotten(context: EventContext, container: str, lot: str, new: Filling) -> None:
-    """Asks a container's users to count, if `new` may change fillings that are no longer kept."""
+def _flag_if_late(context: EventContext, container: str, lot: str, new: Filling) -> None:
+    """Has the cards of a container's users reviewed if `new` changes its past. Asks them to count
+    if it may change fillings that are no longer kept."""
+    is_late = context.is_late or not new.at_ms == context.at_ms == latest_ms(
+        context, container, lot
+    )
+    if is_late and ITEM.get(context.state, container):
+        review_holders(context, container, [lot], new.at_ms)
     if is_forgotten(context, container, lot, new.at_ms):
         lines = fillings_of(context, container, lot)
         holder = holder_of(context, custody(context, container))
@@ -215,79 +233,49 @@ def _correct(
         later = (it.number for it in context.timeline.after(container, new.at_ms))
         if emptied is not None and emptied.holds and emptied.event in later:
             context.moves.hold(goods, line.member, line.at_ms)
+    if line.member != new.member:
+        for member, count in ((new.member, -gain), (line.member, gain)):
+            amounts = context.corrected.setdefault(member, Tally()).amounts
+            amounts[lot] = amounts.get(lot, 0) + count
+        if gain < 0 and (line.wanted is not None or free_at(state, lot, line.member) < -gain):
+            _lend(
+                context, container, lot, line, Loan(line.at_ms, -gain, new.member, context.now_ms)
+            )
+            context.redate(new.member, lot, gain, new.at_ms, context.now_ms)
+            return
+        context.moves.move_loose(goods, new.member, line.member)
     context.note(line.member, lot, CardLine(new.at_ms, packed=gain))
     context.note(line.member, lot, CardLine(line.at_ms, packed=-gain))
-    _date_trips(context, container, lot, gain, (new.at_ms, line.at_ms))
-    if line.member == new.member:
-        return
-    if gain < 0 and (line.wanted is not None or free_at(state, lot, line.member) < -gain):
-        _lend(context, container, lot, line, Loan(line.at_ms, -gain, new.member, context.now_ms))
-    left = gain
-    for loan in context.card(line.member, lot).loans:
-        if (loan.at_ms, loan.lender) == (line.at_ms, new.member):
-            repay(context, line.member, lot, loan, left)
-            left -= loan.count
-    context.moves.move_loose(goods, new.member, line.member)
-    for member, count in ((new.member, -gain), (line.member, gain)):
-        amounts = context.corrected.setdefault(member, Tally()).amounts
-        amounts[lot] = amounts.get(lot, 0) + count
 
 
 def _lend(context: EventContext, container: str, lot: str, line: Filling, loan: Loan) -> None:
-    """Lets a member keep goods that it has used, until a late event shows where it got them. That
-    event may depend on the lender's, so the lender loses them only now, and can overdraw them."""
+    """Lets a member keep goods that it has used or listed, until a late event shows where it got
+    them. That event may depend on the lender's, so the lender loses them only now."""
     card = context.card(line.member, lot)
     drawn = [it.count for it in card.draws if (it.container, it.at_ms) == (container, line.at_ms)]
-    is_counted = line.wanted is not None and sum(drawn) < loan.count
-    if is_counted or context.action.declares_error or len(card.loans) == DRAWS_MAX:
+    is_listed = line.wanted is not None and sum(drawn) < loan.count
+    is_refused = context.action.declares_error or (is_listed and not context.action.may_wait)
+    if is_refused or len(card.loans) == DRAWS_MAX:
         raise overtaken()
+    loan = replace(loan, listed_in=container if is_listed else None)
     context.cards[line.member, lot] = replace(card, loans=(*card.loans, loan))
-    _book(context, line.member, lot, loan, loan.count)
 
 
-def repay(context: EventContext, member: str, lot: str, loan: Loan, count: int) -> None:
-    """Gives up to `count` of a member's loan back to the lender."""
-    card, count = context.card(member, lot), min(count, loan.count)
-    if count > 0 and loan in card.loans:
-        loans = [*card.loans, replace(loan, count=loan.count - count)]
-        loans.remove(loan)
-        context.cards[member, lot] = replace(card, loans=tuple([it for it in loans if it.count]))
-        _book(context, member, lot, loan, -count)
+def missing_at(context: EventContext, container: str, lot: str, at_ms: int) -> int:
+    """Returns how much of what was to be unpacked at `at_ms` was not in `container`."""
+    lines = fillings_of(context, container, lot)
+    return sum([it.change - it.wanted for it in lines if it.at_ms == at_ms and it.wanted])
 
 
-def _book(context: EventContext, member: str, lot: str, loan: Loan, count: int) -> None:
-    """Moves `count` from the lender to `member`, and dates that on their cards."""
-    context.moves.move_loose(context.goods(lot, count), loan.lender, member)
-    for who, at_ms, gain in ((member, loan.at_ms, count), (loan.lender, loan.booked_ms, -count)):
-        context.note(who, lot, CardLine(context.action.event_time_ms, -gain))
-        context.note(who, lot, CardLine(at_ms, gain))
-
-
-def _date_trips(
-    context: EventContext, container: str, lot: str, count: int, period: tuple[int, int]
-) -> None:
-    """Shows on the stock cards that `count` more traveled in `container` during `period`, so that
-    counts along the way include it. Its last holder has it on its card for the whole period."""
-    if not count or not (context.is_late or context.at_ms != period[0]):
-        return
-    (at_ms, end_ms), timeline = period, context.timeline
-    stays: list[tuple[str | None, int, int]] = []
-    while at_ms < end_ms:
-        assert context.state.meter is not None, "only events fill containers"
-        context.state.meter.spend(LOT_COST)
-        move, around = timeline.locate(container, at_ms)
-        times = (it.at_ms for each in (container, *around) for it in timeline.after(each, at_ms))
-        until_ms = min([end_ms, *times])
-        holder = context.organization if move is None else move.holder
-        is_away = move is not None and (move.effect == "ship" or move.status != "active")
-        stays.append((None if is_away else holder, at_ms, until_ms))
-        at_ms = until_ms
-    for member, from_ms, until_ms in stays:
-        last = stays[-1][0]
-        for who, part in ((member, count), (last, -count)) if member != last else ():
-            if who is not None:
-                context.note(who, lot, CardLine(from_ms, part, packed=part))
-                context.note(who, lot, CardLine(until_ms, -part, packed=-part))
+def review_holders(context: EventContext, container: str, lots: list[str], at_ms: int) -> None:
+    """Has the cards of all members reviewed that may have had `container` since `at_ms`."""
+    state, found = context.state, custody(context, container)
+    members = (found.custodian, *context.timeline.holders(container, at_ms))
+    for member in dict.fromkeys(members):
+        counted = COUNTED.get(state, member) or CountedEntry(0)
+        COUNTED.put(state, member, entry=CountedEntry(counted.at_ms, context.now_ms))
+        for lot in lots:
+            context.review(member, lot, at_ms)
 
 
 def _not_enough(context: EventContext, lot: str) -> Rejected:

@@ -99,20 +99,6 @@ def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
         context.cards[member, lot] = replace(context.card(member, lot), draws=before)
 
 
-def cover_overdrafts(context: EventContext) -> None:
-    """Unpacks what later events have used, if the event leaves those goods in a container."""
-    rule = context.rule
-    context.rule, context.guard = rule._replace(effect="finish"), None
-    for name in list(context.overdrawn):
-        lot, card = lot_of(context.state, name), context.card(context.organization, name)
-        assert lot is not None, "a stocked lot is missing from the state"
-        nothing = ClassQuantity(name, Amount(0, 0, lot.unit or ""))
-        _Amounts(context, card.lines[-1].at_ms).unpack(nothing, context.organization)
-        context.cards[context.organization, name] = context.card(context.organization, name)
-        context.settle()
-    context.rule = rule
-
-
 def is_repeat(context: EventContext) -> bool:
     """Returns True if the event only repeats what the ledger already knows about all of its goods,
     and so has nothing left to do."""
@@ -418,12 +404,11 @@ class _Steps:
 
 class _Amounts:
     """Unpacks and receives as many goods without serial numbers as an event needs, if the member
-    did not report those steps. `later_ms` is the time of a later event that needs them instead."""
+    did not report those steps."""
 
-    def __init__(self, context: EventContext, later_ms: int | None = None) -> None:
+    def __init__(self, context: EventContext) -> None:
         self._context = context
-        self._later_ms = later_ms
-        self._named = set(context.named() if context.action.quantities and not later_ms else ())
+        self._named = set(context.named() if context.action.quantities else ())
         self._is_indexed = False
         self._shipments = 0
 
@@ -473,13 +458,23 @@ class _Amounts:
             lack -= count
             if lack <= 0:
                 break
-        return free if self._later_ms else free + held
+        return free + held
 
     def _is_shipped_later(self, found: Custody) -> bool:
         """Returns True if the event can wait, and the container had yet to leave its sender."""
         context = self._context
         later = context.timeline.after(found.outermost, context.at_ms)
         return context.action.may_wait and any(it.number == found.shipment for it in later)
+
+    def _shipped_ms(self, found: Custody) -> int:
+        """Returns when a container was sent to the member, if it was elsewhere at the event's time.
+        Otherwise, returns 0."""
+        timeline, at_ms = self._context.timeline, self._context.at_ms
+        if found.outer.dated_ms <= at_ms:
+            return 0
+        last, _ = timeline.locate(found.item, at_ms)
+        moves = (*filter(None, [last]), *timeline.after(found.outermost, at_ms))
+        return next((it.at_ms for it in moves if it.holder == self._context.organization), 0)
 
     def unpack(self, quantity: ClassQuantity, place: str) -> None:
         context, name = self._context, quantity.item_class
@@ -492,11 +487,12 @@ class _Amounts:
             context.touch_containers([container, *found.containers])
             for each in (container, *found.containers):
                 check_reporting_gap(context, each)
-            at_ms = max(self._later_ms or 0, fillings.latest_ms(context, container, name))
+            at_ms = fillings.latest_ms(context, container, name)
             if not fillings.level_at(context, container, name, context.at_ms):
                 # The container was still empty, so it is a later event that needs its goods.
                 lines = context.card(context.organization, name).lines
                 at_ms = max([at_ms, *(it.at_ms for it in lines[-1:])])
+            at_ms = max(at_ms, self._shipped_ms(found))
             draws.note_draw(context, context.organization, name, Draw(at_ms, count, container))
             if found.containers and not (found.shipment or custody(context, container).holds):
                 # The case stays on its pallet, in case the draw has to be put back.

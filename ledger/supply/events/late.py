@@ -78,15 +78,20 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
-            later = self._later(item)
-            if item == self._parent or not self._had(item):
-                self._check_order(item)
-            elif not self._leads_to(item, later):
-                self._bridge_gap(item, later)
-            elif later:
-                self._pass_over(item)
-            elif self._has_left(item, items):
-                self._take_back(item)
+            self._arrange_item(item, items)
+
+    def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
+        later = self._later(item)
+        if item == self._parent or not self._had(item):
+            self._check_order(item)
+        elif not self._leads_to(item, later):
+            self._bridge_gap(item, later)
+        elif later:
+            self._pass_over(item)
+        elif self._has_left(item, listed):
+            self._take_back(item)
+        elif self._effect == "pack" and self._context.borrowed:
+            self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
 
     def _touch(self, item: str) -> None:
         """Has an item settled after the event, like the containers that it was in at the time."""

@@ -305,6 +305,14 @@ class Arrivals:
                 context.moves.hold(arrival.loose, custodian, context.at_ms)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
+            if (
+                arrival.loose
+                and not self._returning
+                and (event := EVENT.get(context.state, number))
+            ):
+                line = CardLine(context.action.event_time_ms, shipped_ms=event.event_time_ms)
+                for lot in arrival.loose.amounts:
+                    context.note(custodian, lot, line)
             _date_void(context, number)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
@@ -377,7 +385,7 @@ def return_implied(context: EventContext, lot: str, draw: Draw) -> None:
         _reload(context, draw.shipment, goods)
         goods.add(shipment.open)
         write_shipment(state, draw.shipment, replace(shipment, open=goods.contents()))
-    context.settle(draw.at_ms)
+    context.settle(draw.at_ms, is_correction=True)
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:

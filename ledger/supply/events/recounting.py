@@ -10,11 +10,11 @@ from itertools import islice
 from typing import Final
 
 from ledger.schema.goods import ITEM
-from ledger.schema.stock import COUNTED, FILLED, FILLINGS, CardLine, CountedEntry
+from ledger.schema.stock import COUNTED, DRAWN, FILLED, FILLINGS, CardLine, CountedEntry, DrawnEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.cards import ask_for_count
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.fillings import fillings_of, is_forgotten, level_at
+from ledger.supply.events.fillings import fillings_of, is_forgotten, level_at, review_holders
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import LOT_COST
 from ledger.supply.tallies import Tally
@@ -23,30 +23,35 @@ CONTAINERS_MAX: Final = 1_024
 """Counts are not worked out again for a lot that has been in more containers than this."""
 MOVED_MAX: Final = 128
 """Nor are they if more of those containers than this have had events since the count."""
+_READS_MAX: Final = 2 * CONTAINERS_MAX
+"""Once this many containers have been read for a card's counts, its earlier counts are left."""
 
 
-def recount(context: EventContext) -> None:
-    """Corrects the later counts that the event, which has been stored, may have affected."""
-    cards = dict(context.recounts)
-    handled = [(context.organization, [*context.named(), *context.unsettled])]
-    for item in context.unsettled:
-        later = context.timeline.after(item, context.at_ms) if context.known(item).contains else []
-        handled += [(member, [item]) for member in dict.fromkeys(it.member for it in later)]
-    for member, items in handled:
-        counted = COUNTED.get(context.state, member) or CountedEntry(0)
-        is_late = context.is_late or context.at_ms < counted.at_ms
-        if is_late and any(_is_container(context, it) for it in items):
-            COUNTED.put(context.state, member, entry=CountedEntry(counted.at_ms, context.now_ms))
-        for item in dict.fromkeys(items) if counted.at_ms >= context.at_ms else ():
-            cards |= {(member, lot): None for lot in lots_in(context, item)}
-    for member, lot in cards:
-        card = context.card(member, lot)
-        if counts := [it.at_ms for it in card.lines if it.counted is not None]:
-            date_containers(context, member, lot, counts[-1])
-        elif (counted_ms := card.opening.counted_ms or 0) > context.at_ms:
-            _give_up(context, member, lot, counted_ms)
+def review_moved(context: EventContext) -> None:
+    """Has the cards reviewed on which the stored event may have put containers out of order."""
+    if not context.action.binding:
+        return
+    counted = COUNTED.get(context.state, context.organization) or CountedEntry(0)
+    named = context.named() if context.is_late or context.at_ms < counted.at_ms else ()
+    for item in dict.fromkeys([*named, *context.unsettled]):
+        if lots := lots_in(context, item):
+            review_holders(context, item, lots, context.at_ms - 1)
+
+
+def recount(context: EventContext, member: str, lot: str, since_ms: int) -> None:
+    """Corrects a member's counts of a lot from `since_ms` on."""
+    card = context.card(member, lot)
+    counts = [it.at_ms for it in card.lines if it.counted is not None and it.at_ms >= since_ms]
+    reads = 0
+    for at_ms in counts[::-1]:
+        if reads >= _READS_MAX:
+            _give_up(context, member, lot, counts[-1])
+            break
+        reads += date_containers(context, member, lot, at_ms)
+    if not counts and (counted_ms := card.opening.counted_ms or 0) > since_ms:
+        _give_up(context, member, lot, counted_ms)
     if context.cards:
-        context.settle()
+        context.settle(is_correction=True)
 
 
 def _is_container(context: EventContext, item: str) -> bool:
@@ -71,25 +76,27 @@ def lots_in(context: EventContext, item: str, levels: int = NESTED_LEVELS_MAX) -
     return lots
 
 
-def date_containers(context: EventContext, member: str, lot: str, at_ms: int) -> None:
-    """Makes a stock card show the amount that the member had in containers at `at_ms`."""
+def date_containers(context: EventContext, member: str, lot: str, at_ms: int) -> int:
+    """Makes a stock card show the amount that the member had in containers at `at_ms`. Returns the
+    number of containers read."""
     assert context.state.meter is not None, "only events change counts"
     rows = list(islice(context.state.scan(FILLED.prefix_for(lot), FILLED), CONTAINERS_MAX + 1))
     context.state.meter.spend(LOT_COST * len(rows))
     moved = [it.container for _, it in rows if _has_changed(context, lot, it.container, at_ms)]
     if len(rows) > CONTAINERS_MAX or len(moved) > MOVED_MAX:
         _give_up(context, member, lot, at_ms)
-        return
+        return len(rows)
     error = sum([it.packed for it in context.card(member, lot).lines if it.at_ms > at_ms])
     for item in moved:
         gain = _gain_since(context, member, lot, item, at_ms)
         if gain is None:
             _give_up(context, member, lot, at_ms)
-            return
+            return len(rows)
         error -= gain
     if rows and error:
         context.note(member, lot, CardLine(at_ms, error, packed=error))
         context.note(member, lot, CardLine(at_ms + 1, -error, packed=-error))
+    return len(rows)
 
 
 def _give_up(context: EventContext, member: str, lot: str, at_ms: int) -> None:
@@ -118,16 +125,32 @@ def _gain_since(context: EventContext, member: str, lot: str, item: str, at_ms: 
     then = level_at(context, item, lot, at_ms)
     found = custody(context, item)
     has = (found.custodian, found.shipment, found.status) == (member, None, "active")
+    had = had_in_stock(context, member, item, at_ms)
+    return None if had is None and then else now * has - then * bool(had)
+
+
+def had_in_stock(context: EventContext, member: str, item: str, at_ms: int) -> bool | None:
+    """Returns True if a count at `at_ms` included a container, or None if that is unknown."""
     last, around = context.timeline.locate(item, at_ms)
     if last is None:
-        return None if then else now * has
+        return None
     had = last.holder == member and last.status == "active"
     if had and last.effect == "ship":
-        # The member may have opened or stored the delivery without reporting its receipt.
-        signs = [it.at_ms for it in fillings_of(context, item, lot) if it.member == member]
-        openings = sorted(context.timeline.openings(item, last.at_ms), key=lambda it: it.number)
-        signs += [it.at_ms for it in openings[:1]]  # The others found it there already.
-        had = any(last.at_ms <= it <= at_ms for it in signs) or any(
+        return _was_opened(context, member, item, last.at_ms, at_ms) or any(
             context.timeline.is_stored(it, member, last.at_ms, at_ms) for it in (item, *around)
         )
-    return now * has - then * had
+    return had
+
+
+def _was_opened(context: EventContext, member: str, item: str, from_ms: int, at_ms: int) -> bool:
+    """Returns True if the member took goods out of a delivery between two times. An implied opening
+    alone does not show that, because its draw may have been put back."""
+    timeline = context.timeline
+    for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
+        lines = fillings_of(context, item, lot)
+        if any(it.member == member and from_ms <= it.at_ms < at_ms for it in lines):
+            return True
+    if all(it.at_ms > at_ms for it in timeline.openings(item, from_ms)):
+        return False
+    shipped = timeline.contents(item, from_ms)
+    return shipped is None or shipped != timeline.contents(item, at_ms)

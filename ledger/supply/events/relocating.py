@@ -110,7 +110,13 @@ def move_to(context: EventContext, item: str, target: Place, *, shipment: int | 
     shipped = () if shipment is None else read_shipment(state, shipment).shipped
     relocate(context, item, source._replace(packed=None), target)
     if shipment is not None:
-        write_shipment(state, shipment, replace(read_shipment(state, shipment), shipped=shipped))
+        # A container that goes back into its shipment may have gained goods since it was shipped.
+        entry, listed = read_shipment(state, shipment), Tally(shipped)
+        left = Tally(entry.open)
+        listed.units |= left.units
+        for lot, count in left.amounts.items():
+            listed.amounts[lot] = max(count, listed.amounts.get(lot, 0))
+        write_shipment(state, shipment, replace(entry, shipped=listed.contents()))
 
 
 def relocate(

@@ -222,7 +222,7 @@ def _loose_destination(
         return None
     if last.effect == "ship" and not has_arrived:
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
-        return None if is_there else _in_transit(context, last)
+        return None if is_there else place_underway(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
     return None if is_there else Place(last.holder)
 
@@ -234,7 +234,7 @@ def _is_misdated(context: EventContext, move: Move) -> bool:
     return any(it.is_applied and it.number > move.number and it < move for it in emptyings)
 
 
-def _in_transit(context: EventContext, shipping: Move) -> Place | None:
+def place_underway(context: EventContext, shipping: Move) -> Place | None:
     """Returns the shipment of a shipping event. Opens it if the event moved nothing at first."""
     if ORGANIZATION.get(context.state, shipping.holder) is None:
         return None

@@ -1,7 +1,8 @@
 """Honest histories of a lot without serial numbers, and where its bags really end up.
 
 An event is a line such as `H shipping 4 P`: a member, a business step, containers, a number of
-bags, and a receiver or the words `returned`, `intake` or `outside`.
+bags, and a receiver or the words `returned`, `intake` or `outside`. A count that is `short` finds
+that an unpacked bag has been lost.
 """
 
 from collections import Counter
@@ -23,6 +24,11 @@ PALLETS = (
     *("packing pallet {case}", "unpacking pallet {case}"),
     *("shipping pallet {to}", "receiving pallet"),
 )
+LOSSES = ("stock_taking {n} short", "destroying 1")
+ENDINGS = (
+    *("shipping {case} outside", "receiving {case} returned", "dispensing {case}"),
+    *("destroying {case}", "decommissioning {case}"),
+)
 
 
 class Bags:
@@ -38,19 +44,28 @@ class Bags:
         inside = [it for it, around in self.places.items() if around == place]
         return self.bags[place] + sum(map(self.total, inside))
 
+    def _count(self, who: str, count: int, lost: int) -> bool:
+        if count != self.total(who) - lost or self.bags[who] < lost:
+            return False
+        self.bags.update({who: -lost, f"{who} lost": lost})
+        return True
+
     def happen(self, line: str) -> bool:
         """Applies an event, or returns False if it is physically impossible."""
         who, step, *words = line.split()
         count = sum(int(it) for it in words if it.isdigit())
         named = [it for it in words if it in CONTAINERS]
         if step == "stock_taking":
-            return count == self.total(who)
+            return self._count(who, count, lost=int("short" in words))
+        if step == "decommissioning" and self.total(named[0]):
+            return False
         parent = named.pop(0) if step.endswith("packing") else ""
         if (parent and self.places.get(parent, who) != who) or words[-1] == who:
             return False
         if who == "W" and step in {"dispensing", "administering", "compounding"}:
             return False
-        away = f"{who} outside" if words[-1] in {"outside", "intake"} else ""
+        is_away = words[-1] in {"outside", "intake"} or (named and "returned" in words)
+        away = f"{who} outside" if is_away else ""
         ward = f"{who} ward"
         source, target = {
             "shipping": (who, away or f">{words[-1]}"),
@@ -58,6 +73,8 @@ class Bags:
             "dispensing": (who, ward),
             "administering": (ward if self.bags[ward] else who, "used"),
             "compounding": (who, "used"),
+            "destroying": (who, "used"),
+            "decommissioning": (who, "used"),
             "packing": (who, parent),
             "unpacking": (parent, who),
         }[step]
@@ -75,7 +92,9 @@ class Bags:
 def history(rng: Random, kinds: tuple[str, ...], length: int) -> tuple[list[str], Bags]:
     """Returns `length` events of the given `kinds`, and their real outcome."""
     real, lines, members = Bags(), list[str](), rng.choice(["HP", "HPW"])
-    while len(lines) < length and real.bags["used"] < 10:
+    for _ in range(500 * length):  # Nothing more can happen once all bags are used.
+        if len(lines) == length:
+            break
         who, to = rng.sample(members, 2)
         # Moving all that there is makes events depend on each other.
         count = rng.choice([rng.randint(1, 10), real.total(who) or 1, *(+real.bags).values()])

@@ -96,7 +96,7 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             (who, [member]),
             (f">{who}", [f"{it}>{member}" for it in MEMBERS.values()]),
             (f"{who} outside", [f"{member}!exported"]),
-            ("lost", [f"{member}!decommissioned"]),
+            (f"{who} lost", [f"{member}!decommissioned"]),
         ):
             count = sum(Moves().after(decoded(chain.state), lot(), it)[0] for it in locations)
             if count != real.total(place) * 10**6:
@@ -378,7 +378,10 @@ def test_a_sender_cannot_take_back_what_was_counted(chain: SupplyHarness) -> Non
     text = "H packing case 10, H unpacking case 1, H shipping case P, P unpacking case 10"
     packing, late, *rest = begin(chain, text)
     assert all(chain.capture(*each).ok for each in (packing, *rest))
-    assert chain.capture(*late).code == "supply.overtaken"
+    who, event = late
+    assert chain.capture(who, replace(event, may_wait=False)).code == "supply.overtaken"
+    assert chain.capture(who, event) == OK
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy")) == (0, 10)
 
 
 @pytest.mark.parametrize("use", ["P dispensing 10", "P unpacking case, P dispensing 10"])
