@@ -53,7 +53,8 @@ class CardLine(Record, frozen=True):
 
     `change` is the change in stock, and `packed` the change in the part that is in containers.
     Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
-    the stock that a count found. For a receipt, `shipped_ms` is the time of the earliest shipping.
+    the stock that a count found. For a receipt, `shipped_ms` is the time of the earliest shipping,
+    and `awaited` is the part that has no shipping yet, and so is not in stock.
     """
 
     at_ms: Milliseconds
@@ -64,6 +65,7 @@ class CardLine(Record, frozen=True):
     counted: Unsigned | None = None
     packed: int = 0
     carried: Unsigned = 0
+    awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
 
 

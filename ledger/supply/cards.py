@@ -80,6 +80,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.counted if new.counted is None else new.counted,
         old.packed + new.packed,
         old.carried + new.carried,
+        old.awaited + new.awaited,
         min((it.shipped_ms for it in (old, new) if it.shipped_ms is not None), default=None),
     )
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
@@ -103,6 +104,16 @@ def with_receipt(card: CardEntry, at_ms: int, count: int, *, is_packed: bool) ->
     shipped_ms = min(shippings, default=None)
     receipt = CardLine(at_ms, moved, packed=moved if is_packed else 0, shipped_ms=shipped_ms)
     return with_line(replace(card, lines=tuple(lines)), receipt)
+
+
+def underway(card: CardEntry, at_ms: int) -> dict[int, int]:
+    """Returns the amounts, by time, that later receipts took from shipments sent by `at_ms`. These
+    may belong to an earlier receipt, if the later ones' own shippings are still missing."""
+    return {
+        it.at_ms: max(it.change - it.packed - it.implied, 0)
+        for it in card.lines
+        if it.shipped_ms is not None and it.shipped_ms <= at_ms < it.at_ms
+    }
 
 
 def changed_since(old: CardEntry, new: CardEntry) -> int | None:
@@ -150,7 +161,8 @@ def peak_stock(card: CardEntry) -> int:
         arrived = balance.stock + line.implied + line.carried
         balance = balance_of(balance, [line])
         peak = max(peak, arrived, balance.stock, balance.stock - balance.packed)
-    return peak
+    # Implied arrivals may all belong to one delivery.
+    return max(peak, sum([it.implied for it in card.lines]))
 
 
 def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
@@ -230,6 +242,6 @@ def _check_range(card: CardEntry) -> None:
     ]
     for line in card.lines:
         sums += (line.change, line.dispensed, line.administered, line.implied)
-        sums += (line.packed, line.carried)
+        sums += (line.packed, line.carried, line.awaited)
     if max(map(abs, sums)) > 4 * LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")

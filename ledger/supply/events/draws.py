@@ -5,30 +5,54 @@ If an event needs more than the unpacked stock, the ledger *draws* on a containe
 container had already left.
 """
 
+from collections.abc import Iterator
+from enum import IntEnum, auto
 from itertools import islice
 from operator import itemgetter
 from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM, REMARK, SHIPMENT_LOOSE, RemarkEntry
+from ledger.schema.goods import HELD_BY_CUSTODIAN, ITEM, REMARK, RemarkEntry
 from ledger.schema.stock import DRAWN, DRAWS_MAX, CardLine, Draw, DrawnEntry, Filling, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import class_holds
 from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.receiving import return_implied
-from ledger.supply.events.recounting import had_in_stock, lots_in, recount, review_moved
-from ledger.supply.events.relocating import move_to, packed_in, place_in
+from ledger.supply.events.receiving import complete_receipts, deliveries, imply_arrival
+from ledger.supply.events.recounting import (
+    containers_of,
+    had_in_stock,
+    lots_in,
+    recount,
+    review_moved,
+)
+from ledger.supply.events.relocating import Place, holder_of, move_to, packed_in, place_in
 from ledger.supply.events.settling import place_underway
 from ledger.supply.holdings import Moves, free_at, loose_at
-from ledger.supply.packed_amounts import containers_at, update_index
+from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import Move
+from ledger.supply.timeline import LATE_MS, Move
 
 _NEVER: Final = 1 << 63
+
+
+class Source(IntEnum):
+    """Where the goods can have come from that an event lacked, the most likely first."""
+
+    STOCK = auto()
+    """A container that the member had received."""
+    DELIVERY = auto()
+    """Unpacked goods that were on their way."""
+    INCOMING = auto()
+    """A container that was on its way."""
+    DEPARTED = auto()
+    """A container that has been passed on since, so that a draw changes another member's goods."""
+    PACKING = auto()
+    """The container that the event itself filled."""
 
 
 def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:
@@ -57,7 +81,7 @@ def refill(context: EventContext, item: str) -> None:
     if not (entry and entry.contains) or item in context.skipped:
         return
     for lot in _drawn_lots(context, item):
-        if any(it.at_ms > context.at_ms for it in context.card(member, lot).lines[-1:]):
+        if context.precedes(member, lot):
             context.review(member, lot, context.at_ms)
         if context.card(member, lot).forgotten_ms > context.at_ms:
             for each in filter(None, (member, context.action.receiver)):
@@ -79,34 +103,48 @@ def yield_to_unpacking(context: EventContext) -> None:
         lot = quantity.item_class
         short = millionths(quantity.amount) - fillings.level_at(context, container, lot, at_ms)
         for member in context.timeline.holders(container, 0) if short > 0 else ():
-            short -= _Review(context, member, lot).release(container, short)
+            short -= _Review(context, member, lot, at_ms).release(container, short)
 
 
 def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
     review_moved(context)
     while context.unreviewed:
+        if is_nearly_spent(context.state, context.action):
+            # Rejecting a true event would be worse than leaving some guesses unchecked.
+            for member, lot in context.unreviewed:
+                cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+            return
         (member, lot), since_ms = min(context.unreviewed.items(), key=itemgetter(1))
+        complete_receipts(context, member, lot)
         recount(context, member, lot, since_ms)
         del context.unreviewed[member, lot]
-        _Review(context, member, lot).step()
+        _Review(context, member, lot, since_ms).step()
+        if (member, lot) in context.unreviewed:
+            context.review(member, lot, since_ms)
         _close_refilled(context)
 
 
 class _Review:
     """Checks one card's draws and loans against the unpacked stock at their times."""
 
-    def __init__(self, context: EventContext, member: str, lot: str) -> None:
+    def __init__(self, context: EventContext, member: str, lot: str, since_ms: int) -> None:
         self._context = context
+        self._since_ms = since_ms
         self._member = member
         self._lot = lot
+        assert context.state.meter is not None, "only events draw goods"
+        self._meter = context.state.meter
+        self._found: dict[Source, list[str]] = {}
+        self._is_cut = False
+        """Whether some containers were left out of a search."""
+        self._is_stale = False
+        """Whether a draw may have changed which goods a count included."""
         self._read()
 
     def _read(self) -> None:
-        meter = self._context.state.meter
-        assert meter is not None, "only events draw goods"
         self._card = self._context.card(self._member, self._lot)
-        meter.spend(1 + len(self._card.lines) // 8)
+        self._meter.spend(1 + len(self._card.lines) // 8)
         self._counts = {it.at_ms for it in self._card.lines if it.counted is not None}
         self._levels = cards.unpacked_levels(self._card)
         # A member must use its own containers before it keeps another member's goods.
@@ -120,13 +158,24 @@ class _Review:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
         is_quarantined = class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
-        if not (is_quarantined or context.action.declares_error):
-            self._give_back()
-        if (member, lot) not in context.unreviewed:
-            self._cover()
-        forgotten_ms = 0 if (member, lot) in context.unreviewed else self._card.forgotten_ms
-        if forgotten_ms > context.at_ms and self._lowest(self._levels, forgotten_ms, _NEVER) > 0:
-            cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+        steps = (self._give_back, self._improve_all, self._cover, self._warn)
+        for step in steps[2:] if is_quarantined or context.action.declares_error else steps:
+            if (member, lot) not in context.unreviewed:
+                step()
+
+    def _improve_all(self) -> None:
+        for draw in self._card.draws:
+            if draw.at_ms >= self._since_ms:
+                self._improve(draw)
+
+    def _warn(self) -> None:
+        """Asks for a count if a limit may have hidden a spare draw, or a source."""
+        context, at_ms = self._context, self._card.forgotten_ms
+        is_spare = at_ms > context.at_ms and self._lowest(self._levels, at_ms, _NEVER) > 0
+        levels = (level for at, level in self._own_levels.items() if at >= self._since_ms)
+        if is_spare or (self._is_cut and min(levels, default=0) < 0):
+            for each in (self._member, *(it.lender for it in self._card.loans)):
+                cards.ask_for_count(context.state, each, self._lot, context.now_ms - 1)
 
     def release(self, container: str, count: int) -> int:
         """Puts back up to `count` of the draws that `container` lacks at the time of the event, if
@@ -145,11 +194,10 @@ class _Review:
     def _other_goods(self, draw: Draw) -> int:
         """Returns the most that the member can have used instead of a draw."""
         state, lot, member = self._context.state, self._lot, self._member
-        coming = state.scan(SHIPMENT_LOOSE.prefix_for(member, lot), SHIPMENT_LOOSE)
         return (
             Moves().after(state, lot, member)[0]
             + sum([max(it.change, 0) for it in self._card.lines if it.at_ms > draw.at_ms])
-            + sum([millionths(it.amount) for _, it in islice(coming, DRAWS_MAX)])
+            + sum([it for *_, it in deliveries(self._context, member, lot)])
         )
 
     def _put_back(self, draw: Draw, count: int) -> None:
@@ -197,10 +245,9 @@ class _Review:
     def _spare(self, draw: Draw) -> int:
         context, container, at_ms = self._context, draw.container, draw.at_ms
         if container is None:
-            implied = sum([it.implied for it in self._card.lines if it.at_ms == at_ms])
+            implied = self._implied_at(at_ms)
             return self._movable(min(implied, self._lowest(self._own_levels, at_ms, _NEVER)))
-        found = custody(context, container)
-        if found.holds or found.status != "active":
+        if not _is_changeable(context, container):
             return 0
         spare = self._lowest(self._own_levels, at_ms, self._next_move_ms(container, at_ms))
         if self._was_at_hand(container, at_ms) is False:
@@ -229,46 +276,139 @@ class _Review:
         context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)
         context.settle(loan.at_ms, is_correction=True)
 
-    def _shortfalls(self) -> list[int]:
-        """Returns the times at which the unpacked stock was overdrawn by more than was underway.
-        The true receipt of those goods may be waiting, because a later one has taken them."""
-        receipts = [it for it in self._card.lines if it.shipped_ms is not None]
-        found = []
-        for line in self._card.lines:
-            at_ms, level = line.at_ms, self._own_levels[line.at_ms]
-            if level < 0 and line.counted is None and not self._card.loans:
-                underway = (it for it in receipts if (it.shipped_ms or 0) <= at_ms < it.at_ms)
-                level += sum([it.change - it.packed for it in underway])
-            if level < 0:
-                found.append(at_ms)
+    def _cover(self) -> None:
+        """Draws what the unpacked stock lacked, from the most likely sources first."""
+        for at_ms in [at for at, level in self._own_levels.items() if level < 0]:
+            # A delivery is often booked after its goods were put to use, which opens no container.
+            is_sure = at_ms in self._counts or self._card.loans
+            excused = 0 if is_sure else sum(cards.underway(self._card, at_ms).values())
+            for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
+                if self._lack(at_ms, at_ms) > (0 if source is Source.DELIVERY else excused):
+                    self._take(source, at_ms)
+
+    def _take(self, source: Source, at_ms: int, wanted: int | None = None) -> int:
+        """Draws up to `wanted` at `at_ms`, or by default what is lacking. Returns how much."""
+        if self._is_stale:
+            return 0
+        if source is Source.DELIVERY:
+            count = 0 if at_ms in self._counts else wanted or self._lack(at_ms, _NEVER)
+            return self._take_delivered(at_ms, count)
+        context, member, lot, found = self._context, self._member, self._lot, 0
+        for container in self._candidates(source):
+            if self._is_stale or found == wanted or not (wanted or self._lack(at_ms, at_ms)):
+                break
+            if (kind := self._source_of(container, at_ms)) is None or kind > source:
+                continue
+            until_ms = self._next_move_ms(container, at_ms)
+            count = wanted - found if wanted else self._lack(at_ms, until_ms)
+            if (count := min(count, self._unclaimed(container, at_ms))) > 0:
+                note_draw(context, member, lot, Draw(at_ms, count, container))
+                self._fetch(container, at_ms)
+                fillings.change(context, container, lot, Filling(at_ms, member, -count))
+                self._read()
+                self._is_stale = bool(self._counts) and (kind, until_ms) != (Source.STOCK, _NEVER)
+                found += count
         return found
 
-    def _cover(self) -> None:
-        """Draws on the member's containers wherever its unpacked stock was overdrawn."""
-        context, member, lot = self._context, self._member, self._lot
-        if not self._shortfalls():
-            return
-        update_index(context.state)
-        found = list(islice(containers_at(context.state, lot, member), DRAWS_MAX + 1))
-        for container, _ in found[:DRAWS_MAX]:
-            if draw := self._draw_on(container):
-                note_draw(context, member, lot, draw)
-                fillings.change(context, container, lot, Filling(draw.at_ms, member, -draw.count))
-                self._read()
-        if found[DRAWS_MAX:] and (member, lot) not in context.unreviewed:
-            for each in (member, *(it.lender for it in self._card.loans)):
-                cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
+    def _lack(self, from_ms: int, until_ms: int) -> int:
+        return max(-self._lowest(self._own_levels, from_ms, until_ms), 0)
 
-    def _draw_on(self, container: str) -> Draw | None:
-        """Returns the draw that covers the first shortfall for which `container` was at hand."""
+    def _candidates(self, source: Source) -> list[str]:
+        """Returns the first containers that may be of the kind `source`."""
+        if source not in self._found:
+            state, member = self._context.state, self._member
+            update_index(state)
+            places = [member, incoming(member)] if source is Source.INCOMING else [member]
+            found = (it for place in places for it, _ in containers_at(state, self._lot, place))
+            found = self._departed() if source is Source.DEPARTED else found
+            first = list(islice(found, DRAWS_MAX + 1))
+            self._is_cut = self._is_cut or len(first) > DRAWS_MAX
+            drawn = filter(None, (it.container for it in self._card.draws))
+            self._found[source] = list(dict.fromkeys([*drawn, *first[:DRAWS_MAX]]))
+        return self._found[source]
+
+    def _source_of(self, container: str, at_ms: int) -> Source | None:
+        """Returns what kind of source `container` was at `at_ms`, or None if it was none."""
         context = self._context
-        for at_ms in () if custody(context, container).holds else self._shortfalls():
-            if not self._was_at_hand(container, at_ms):
-                continue
-            lack = -self._lowest(self._own_levels, at_ms, self._next_move_ms(container, at_ms))
-            if (count := min(lack, fillings.unclaimed(context, container, self._lot, at_ms))) > 0:
-                return Draw(at_ms, count, container)
-        return None
+        self._meter.spend(1)
+        if not (_is_changeable(context, container) and self._was_at_hand(container, at_ms)):
+            return None
+        moves = context.timeline.after(container, at_ms - 1)
+        if any(it.is_filling and it.at_ms == at_ms for it in moves):
+            return Source.PACKING
+        had = had_in_stock(context, self._member, container, at_ms)
+        return Source.STOCK if had else Source.INCOMING
+
+    def _unclaimed(self, container: str, at_ms: int) -> int:
+        """Returns how much can leave `container` at `at_ms`. Goods that a later unpacking lists
+        cannot, nor those that another member has quarantined or has had for three days."""
+        context, found = self._context, custody(self._context, container)
+        members = {found.custodian, holder_of(context, found)} - {self._member}
+        holds = (class_holds(context.state, self._lot, member=it).bits for it in members)
+        later = context.timeline.after(found.outermost, at_ms) if members else []
+        is_closed = any(context.now_ms > it.recorded_ms + LATE_MS for it in later)
+        if is_closed or any(it & HELD_BY_CUSTODIAN for it in holds):
+            return 0
+        draws = [it for it in self._card.draws if it.container == container]
+        level = lowest = fillings.level_at(context, container, self._lot, at_ms)
+        for line in fillings.fillings_of(context, container, self._lot):
+            if line.at_ms > at_ms:
+                if line.wanted is None:
+                    break
+                level += line.wanted + sum([it.count for it in draws if it.at_ms == line.at_ms])
+                lowest = min(lowest, level)
+        return lowest
+
+    def _departed(self) -> Iterator[str]:
+        """Yields the containers that the member has passed on since a shortfall."""
+        context, at_ms = self._context, self._since_ms
+        has_shipped = any(it.packed < it.carried for it in self._card.lines if it.at_ms > at_ms)
+        for item in containers_of(context, self._lot) if context.is_late or has_shipped else ():
+            is_moved = custody(context, item).outer.dated_ms > at_ms
+            if is_moved and self._member in context.timeline.holders(item, at_ms):
+                yield item
+
+    def _take_delivered(self, at_ms: int, wanted: int) -> int:
+        """Draws up to `wanted` on what was on its way at `at_ms`. Returns how much."""
+        context, member, lot, found = self._context, self._member, self._lot, 0
+        underway = sum(cards.underway(self._card, at_ms).values())
+        for number, shipped_ms, count in deliveries(context, member, lot):
+            there = count if shipped_ms <= at_ms else min(count, underway - found)
+            if (part := min(there, wanted - found)) > 0:
+                note_draw(context, member, lot, Draw(at_ms, part, None, number))
+                imply_arrival(context, lot, number, at_ms, part)
+                self._read()
+                found += part
+        return found
+
+    def _improve(self, draw: Draw) -> None:
+        """Replaces a draw, as far as a more likely source had the goods."""
+        at_ms, container = draw.at_ms, draw.container
+        count = draw.count if container else min(draw.count, self._implied_at(at_ms))
+        if count <= 0 or draw not in self._card.draws:
+            return
+        kind = self._source_of(container, at_ms) if container else Source.DELIVERY
+        for source in Source:
+            if kind is not None and source < kind and (found := self._take(source, at_ms, count)):
+                self._put_back(draw, found)
+                return
+
+    def _implied_at(self, at_ms: int) -> int:
+        """Returns how much was drawn on deliveries at `at_ms`, and has not been confirmed."""
+        return sum([it.implied for it in self._card.lines if it.at_ms == at_ms])
+
+    def _fetch(self, container: str, at_ms: int) -> None:
+        """Gives the member a container that has been on its way there since before `at_ms`."""
+        context, found = self._context, custody(self._context, container)
+        is_incoming = found.shipment is not None and holder_of(context, found) == self._member
+        if is_incoming and self._next_move_ms(container, at_ms) == _NEVER:
+            _move_quietly(context, container, Place(self._member), found.shipment)
+
+
+def _is_changeable(context: EventContext, container: str) -> bool:
+    """Returns True if the ledger may change its guesses about what a container holds."""
+    found = custody(context, container)
+    return not found.holds and found.status == "active"
 
 
 def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:
@@ -280,7 +420,7 @@ def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: i
     draws = (*card.draws[:at], *([rest] if rest.count else []), *card.draws[at + 1 :])
     context.cards[member, lot] = replace(card, draws=draws)
     if draw.container is None:
-        return_implied(context, lot, replace(draw, count=count))
+        imply_arrival(context, lot, draw.shipment, draw.at_ms, -count)
     else:
         fillings.change(context, draw.container, lot, Filling(draw.at_ms, member, count))
         context.refilled[draw.container] = None
@@ -298,19 +438,19 @@ def _close_refilled(context: EventContext) -> None:
             continue
         outer, member = None, custody(context, container).custodian
         for item in (*reversed(around), container):
-            if _is_intact(context, item, member):
+            if _is_intact(context, item, member, last):
                 _close(context, item, outer, last)
             outer = item
 
 
-def _is_intact(context: EventContext, item: str, member: str) -> bool:
+def _is_intact(context: EventContext, item: str, member: str, last: Move) -> bool:
     """Returns True if `member` was assumed to have opened `item`, and nothing shows that now."""
     found, inside = custody(context, item), context.container(item)
     openings = [it for it in context.timeline.openings(item, 0) if it.member == member]
     place = found.custodian, found.shipment, found.status, found.containers
-    if not openings or place != (member, None, "active", ()) or found.holds or inside.held:
+    if place != (member, None, "active", ()) or found.holds or inside.held:
         return False
-    since_ms = max(openings, key=lambda it: it.number).at_ms
+    since_ms = max(openings, key=lambda it: it.number, default=last).at_ms
     for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
         draws = context.card(member, lot).draws
         if any(it.container == item for it in draws):
@@ -339,7 +479,14 @@ def _close(context: EventContext, item: str, outer: str | None, last: Move) -> N
         context.cards[member, lot] = cards.with_receipt(
             context.card(member, lot), context.action.event_time_ms, count, is_packed=True
         )
-    corrected, is_same_trip = context.corrected, last.holder == member
-    context.corrected = {} if is_same_trip else corrected  # Its sender needs no alert.
-    move_to(context, item, place, shipment=place.shipment if is_same_trip else None)
+    if last.holder == member:
+        _move_quietly(context, item, place, place.shipment)
+    else:
+        move_to(context, item, place, shipment=None)
+
+
+def _move_quietly(context: EventContext, item: str, place: Place, shipment: int | None) -> None:
+    """Moves a container between a delivery and its receiver. No member needs an alert for that."""
+    corrected, context.corrected = context.corrected, {}
+    move_to(context, item, place, shipment=shipment)
     context.corrected = corrected

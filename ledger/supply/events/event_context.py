@@ -446,6 +446,11 @@ class EventContext:
         self.note(member, lot, CardLine(from_ms, -change))
         self.note(member, lot, CardLine(to_ms, change))
 
+    def precedes(self, member: str, lot: str) -> bool:
+        """Returns True if a stock card has lines that are later than the event."""
+        lines = self.card(member, lot).lines
+        return bool(lines) and self.at_ms < lines[-1].at_ms
+
     def review(self, member: str, lot: str, since_ms: int) -> None:
         """Has a card's counts and draws checked after the event (`ledger.supply.events.draws`)."""
         self.unreviewed[member, lot] = min(since_ms, self.unreviewed.get((member, lot), since_ms))
@@ -492,6 +497,8 @@ class EventContext:
             if receiver is None and (change[0] or status == "active"):
                 line = self._line(at_ms or self.action.event_time_ms, status, *change)
                 self.note(member, lot, line)
+            elif receiver is not None and change[0] > 0 and self.precedes(receiver, lot):
+                self.review(receiver, lot, self.at_ms)  # It may have used these goods already.
         changes: defaultdict[str, Counter[str]] = defaultdict(Counter)
         borrowers: defaultdict[str, list[str]] = defaultdict(list)
         for (member, lot), card in self.cards.items():

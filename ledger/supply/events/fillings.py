@@ -66,16 +66,6 @@ def level_at(context: EventContext, container: str, lot: str, at_ms: int) -> int
     return Tally(context.container(container).loose).amounts.get(lot, 0) - sum(later)
 
 
-def unclaimed(context: EventContext, container: str, lot: str, at_ms: int) -> int:
-    """Returns how much can leave `container` at `at_ms` without any later unpacking missing it."""
-    level = lowest = level_at(context, container, lot, at_ms)
-    for line in fillings_of(context, container, lot):
-        if line.at_ms > at_ms:
-            level += line.change
-            lowest = min(lowest, level)
-    return lowest
-
-
 def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms: int) -> Tally:
     """Notes that the member packed `goods` at `at_ms`, or unpacked them if `sign` is -1. Returns
     the part of them by which the container's present contents change."""

@@ -32,7 +32,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import BLOCKED, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import past_stock, with_receipt
+from ledger.supply.cards import balance_at, past_stock, with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events import draws, fillings
@@ -424,6 +424,8 @@ class _Amounts:
             name = quantity.item_class
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
+            if self._had_enough(quantity):
+                continue  # It is later events that lack goods (`ledger.supply.events.draws`).
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue
@@ -434,6 +436,15 @@ class _Amounts:
                 self.unpack(quantity, incoming(context.organization))
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
+
+    def _had_enough(self, quantity: ClassQuantity) -> bool:
+        """Returns True for a late event whose goods were unpacked and in stock at its time."""
+        context, lot, at_ms = self._context, quantity.item_class, self._context.action.event_time_ms
+        card = context.card(context.organization, lot)
+        if past_stock(card, at_ms) < 0 or unbacked(context.state, lot, context.organization):
+            return False
+        then = balance_at(card, at_ms)
+        return then.stock - then.packed >= millionths(quantity.amount)
 
     def _containers(self, quantity: ClassQuantity, place: str) -> list[str]:
         """Returns enough containers at `place` to make up a shortfall, if possible. Omits those

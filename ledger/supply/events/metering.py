@@ -32,6 +32,11 @@ def metered(state: Overlay, action: SupplyCapture) -> Iterator[None]:
         state.meter = None
 
 
+def is_nearly_spent(state: Overlay, action: SupplyCapture) -> bool:
+    """Returns True if even a heavy event should leave out work that is optional."""
+    return action.heavy and state.meter is not None and state.meter.left < _HEAVY_BUDGET // 4
+
+
 def reject_excess(action: SupplyCapture) -> NoReturn:
     """Rejects an event that does more than its weight allows."""
     if action.heavy:

@@ -4,11 +4,15 @@ Each item is received once, and goods that no receiving event lists stay in tran
 may void the part of a shipment that has not been received.
 """
 
+from itertools import islice
+from operator import attrgetter
+
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
     EVENT,
+    HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HOLDING,
     LOT,
@@ -16,14 +20,16 @@ from ledger.schema.goods import (
     SHIPMENT_LOOSE,
     UNCONFIRMED,
     VOUCHED,
+    EventEntry,
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import CardLine, Draw
+from ledger.schema.stock import DRAWS_MAX, CardLine
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.cards import with_receipt
+from ledger.supply.cards import ask_for_count, underway, with_receipt
+from ledger.supply.custody import class_holds
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
@@ -171,8 +177,35 @@ class Arrivals:
                 left -= self._confirm_later(quantity, left)
             if left and may_draw:
                 left -= self._draw(receiver, item_class, left)
-            if left and not (may_draw and self._confirm(quantity, left)):
+            if left and may_draw and self._confirm(quantity, left):
+                continue
+            if left and not self._precede(item_class, left):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
+
+    def _precede(self, lot: str, wanted: int) -> bool:
+        """Takes `wanted` from later receipts, which then await their own shippings, or returns
+        False. That is needed only if the ledger made up for this receipt from a container that has
+        gone to another member, because those shippings may then depend on it."""
+        context, member = self._context, self._context.organization
+        card, at_ms = context.card(member, lot), context.action.event_time_ms
+        later = underway(card, at_ms)
+        if (
+            self._returning
+            or context.action.disposition == RETURNED
+            or sum(later.values()) < wanted
+        ):
+            return False
+        drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
+        if all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
+            return False
+        context.note(member, lot, CardLine(at_ms, wanted))
+        for later_ms, count in reversed(later.items()):
+            part = min(count, wanted)
+            context.note(member, lot, CardLine(later_ms, -part, awaited=part))
+            wanted -= part
+        ask_for_count(context.state, member, lot, 0)  # The alert lasts while goods are awaited.
+        self._confirms = True
+        return True
 
     def _take_from_shipper(self, quantity: ClassQuantity, wanted: int) -> int:
         """Receives up to `wanted` from the sender that the event names, and returns how much."""
@@ -305,14 +338,10 @@ class Arrivals:
                 context.moves.hold(arrival.loose, custodian, context.at_ms)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
-            if (
-                arrival.loose
-                and not self._returning
-                and (event := EVENT.get(context.state, number))
-            ):
-                line = CardLine(context.action.event_time_ms, shipped_ms=event.event_time_ms)
-                for lot in arrival.loose.amounts:
-                    context.note(custodian, lot, line)
+            for lot in () if self._returning else arrival.loose.amounts:
+                shipped_ms = _shipping(context.state, number).event_time_ms
+                line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
+                context.note(custodian, lot, line)
             _date_void(context, number)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
@@ -355,10 +384,15 @@ def _date_void(context: EventContext, shipment: int) -> None:
         context.settle(event.event_time_ms)
 
 
-def _is_return(state: EntryReader, shipment: int) -> bool:
-    """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
+def _shipping(state: EntryReader, shipment: int) -> EventEntry:
     event = EVENT.get(state, shipment)
     assert event is not None, "a shipment's event is missing from the state"
+    return event
+
+
+def _is_return(state: EntryReader, shipment: int) -> bool:
+    """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
+    event = _shipping(state, shipment)
     return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
@@ -371,21 +405,55 @@ def _reload(context: EventContext, number: int, loose: Tally) -> None:
         write_loose(context.state, number, lot, amount_of(total, loose.units[lot]))
 
 
-def return_implied(context: EventContext, lot: str, draw: Draw) -> None:
-    """Puts a draw back in its shipment, unless a receipt has confirmed that the goods arrived."""
-    state, shipment = context.state, read_shipment(context.state, draw.shipment)
-    member = shipment.receiver
-    if entry := UNCONFIRMED.get(state, member, lot):
-        count = min(draw.count, millionths(entry.amount))
-        left = amount_of(millionths(entry.amount) - count, entry.amount.unit)
-        UNCONFIRMED.put(state, member, lot, entry=LooseEntry(left) if left else None)
-        goods = context.goods(lot, count)
-        context.moves.move_loose(goods, member, in_transit(shipment.sender, member))
-        context.note(member, lot, CardLine(draw.at_ms, implied=-count))
-        _reload(context, draw.shipment, goods)
-        goods.add(shipment.open)
-        write_shipment(state, draw.shipment, replace(shipment, open=goods.contents()))
-    context.settle(draw.at_ms, is_correction=True)
+def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, int, int]]:
+    """Returns the number, the event time and the unpacked amount of the oldest shipments of a lot
+    that are on their way to `member`. Omits senders that have any of those goods on hold."""
+    state, prefix, found = context.state, SHIPMENT_LOOSE.prefix_for(member, lot), []
+    assert state.meter is not None, "only events receive goods"
+    for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), DRAWS_MAX):
+        state.meter.spend(4)
+        number = int.from_bytes(key[len(prefix) :], "big")
+        event = _shipping(state, number)
+        holding = HOLDING.get(state, lot, in_transit(event.organization, member))
+        is_quarantined = class_holds(state, lot, member=event.organization).bits & HELD_BY_CUSTODIAN
+        if holding is not None and not (holding.held or is_quarantined):
+            found.append((number, event.event_time_ms, millionths(entry.amount)))
+    return found
+
+
+def complete_receipts(context: EventContext, member: str, lot: str) -> None:
+    """Gives a member's receipts the goods that they await, as far as those have been shipped."""
+    for line in filter(attrgetter("awaited"), context.card(member, lot).lines):
+        left = line.awaited
+        for number, shipped_ms, count in deliveries(context, member, lot):
+            if shipped_ms <= line.at_ms and (part := min(count, left)):
+                _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))
+                left -= part
+
+
+def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, count: int) -> None:
+    """Books that `count` millionths of shipment `number` arrived at `at_ms` without a receipt. A
+    negative `count` takes that back, unless a receipt has confirmed it."""
+    member = read_shipment(context.state, number).receiver
+    entry = UNCONFIRMED.get(context.state, member, lot)
+    unconfirmed = millionths(entry.amount) if entry else 0
+    count, unit = max(count, -unconfirmed), context.goods(lot, 0).units[lot]
+    left = amount_of(min(unconfirmed + count, LOT_MILLIONTHS_MAX), unit)
+    UNCONFIRMED.put(context.state, member, lot, entry=LooseEntry(left) if left else None)
+    _deliver(context, lot, number, count, CardLine(at_ms, implied=count))
+
+
+def _deliver(context: EventContext, lot: str, number: int, count: int, line: CardLine) -> None:
+    """Moves `count` millionths from shipment `number` to its receiver, at the time of `line`."""
+    state, shipment = context.state, read_shipment(context.state, number)
+    member, back = shipment.receiver, context.goods(lot, -count)
+    _pass_on_expiry(context, lot, shipment.sender, member)
+    context.moves.move_loose(back, member, in_transit(shipment.sender, member))
+    context.note(member, lot, replace(line, shipped_ms=_shipping(state, number).event_time_ms))
+    _reload(context, number, back)
+    back.add(shipment.open)
+    write_shipment(state, number, replace(shipment, open=back.contents()))
+    context.settle(line.at_ms, is_correction=True)
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:

@@ -76,13 +76,19 @@ def lots_in(context: EventContext, item: str, levels: int = NESTED_LEVELS_MAX) -
     return lots
 
 
+def containers_of(context: EventContext, lot: str) -> list[str]:
+    """Returns the containers that have ever held a lot, up to one more than `CONTAINERS_MAX`."""
+    assert context.state.meter is not None, "only events search containers"
+    rows = list(islice(context.state.scan(FILLED.prefix_for(lot), FILLED), CONTAINERS_MAX + 1))
+    context.state.meter.spend(LOT_COST * len(rows))
+    return [it.container for _, it in rows]
+
+
 def date_containers(context: EventContext, member: str, lot: str, at_ms: int) -> int:
     """Makes a stock card show the amount that the member had in containers at `at_ms`. Returns the
     number of containers read."""
-    assert context.state.meter is not None, "only events change counts"
-    rows = list(islice(context.state.scan(FILLED.prefix_for(lot), FILLED), CONTAINERS_MAX + 1))
-    context.state.meter.spend(LOT_COST * len(rows))
-    moved = [it.container for _, it in rows if _has_changed(context, lot, it.container, at_ms)]
+    rows = containers_of(context, lot)
+    moved = [it for it in rows if _has_changed(context, lot, it, at_ms)]
     if len(rows) > CONTAINERS_MAX or len(moved) > MOVED_MAX:
         _give_up(context, member, lot, at_ms)
         return len(rows)

@@ -401,7 +401,9 @@ def _recounts(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(prefix, after):
         lot, at_ms = key[len(prefix) :].decode("ascii"), RECOUNT.decode(raw).at_ms
         card = card_of(decoded(view.state), view.member, lot)
-        is_due = card.lines and (balance_of(card.opening, card.lines).counted_ms or 0) <= at_ms
+        at_ms = max([at_ms, *(it.at_ms for it in card.lines if it.awaited)])
+        counted_ms = balance_of(card.opening, card.lines).counted_ms or 0
+        is_due = card.lines and at_ms and counted_ms <= at_ms
         yield key, (SupplyAlert("stock.uncertain", lot, at_ms, ()),) if is_due else ()
 
 

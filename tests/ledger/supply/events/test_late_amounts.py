@@ -101,6 +101,7 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             count = sum(Moves().after(decoded(chain.state), lot(), it)[0] for it in locations)
             if count != real.total(place) * 10**6:
                 found.append(f"stock: {place} has {count / 10**6}, not {real.total(place)}")
+    found += [f"uncertain: {it}" for it in uncertain(chain)]
     return found + [f"debt: {it}" for it in debtors(chain)]
 
 
