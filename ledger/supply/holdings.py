@@ -75,6 +75,16 @@ def free_at(state: EntryReader, item_class: str, location: str) -> int:
     return sums.count - sums.packed - sums.held
 
 
+def within_reach(state: Overlay, lot: str, member: str) -> int:
+    """Returns the amount of a lot that `member` has or is to receive, in millionths of a unit."""
+    prefix, total = HOLDING.prefix_for(lot), 0
+    for key, entry in state.scan(prefix, HOLDING):
+        sender, receiver, status = parts_of(key[len(prefix) :].decode())
+        if (receiver or sender, status) == (member, "active"):
+            total += _sums(entry).count
+    return total
+
+
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
     """Returns the quantities of a lot that `member` has, is sending or is to receive. For a product
     with very many lots, it returns a sample, which starts with the member's own stock."""

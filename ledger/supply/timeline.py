@@ -165,6 +165,8 @@ class Timeline:
         for move in moves:
             if move > sent and (move.member == sent.member or move.number < number):
                 last, _ = self.locate(item, move.at_ms - 1)
+                if move.effect == "void" and last == sent:
+                    return True
                 return last is not None and last > sent and last.holder == move.member
         return False
 

@@ -37,7 +37,7 @@ PROMPT_RETRIES: Final = 8
 for the same lot are not all tried again after each delivery."""
 BACKOFF_S_MAX: Final = 600
 _ITEM_BYTES: Final = 400
-_ARRIVALS: Final = ("receiving", "accepting", "unpacking")
+_ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
 
 

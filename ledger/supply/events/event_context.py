@@ -536,7 +536,9 @@ class EventContext:
         since_ms = cards.changed_since(cards.card_of(state, member, lot), card)
         is_reported = member == self.organization and not is_correction
         may_overdraw = not action.declares_error and (
-            not is_reported or cards.credit(state, member, lot, card, action.event_time_ms) >= 0
+            not is_reported
+            or cards.credit(state, member, lot, card, action.event_time_ms) >= 0
+            or self._may_replace_shipping(lot, card)
         )
         unverified = cards.post(state, self.moves, member, lot, card, may_overdraw=may_overdraw)
         if is_reported and unverified > card.unverified:
@@ -546,6 +548,18 @@ class EventContext:
             if unverified or card.loans or not is_latest:
                 self.review(member, lot, since_ms)
         return may_overdraw
+
+    def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
+        """Returns True if the event may resend a voided shipment. If the receipt has overtaken both
+        events and closed that shipment, the voiding has to wait for this one."""
+        receiver = self.action.receiver
+        if self.rule.effect != "ship" or receiver is None or not self.action.may_wait:
+            return False
+        balance = cards.balance_at(card, self.at_ms)
+        short = balance.packed - balance.stock
+        later = {it.shipped_ms for it in self.card(receiver, lot).lines if it.at_ms > self.at_ms}
+        sent = [it for it in card.lines if it.at_ms < self.at_ms and it.at_ms in later]
+        return 0 < short <= sum([it.implied - it.change for it in sent])
 
     def _note_named_doses(self) -> None:
         """Notes the packs that the moves give out or take back by serial number."""

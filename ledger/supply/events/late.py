@@ -47,8 +47,9 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.timeline import LATE_MS, Move
 
-_ORDERED: Final = ("pack", "unpack", "ship", "receive", "accept", "finish", "use", "transform")
 _RECEIPTS: Final = ("receive", "accept")
+_ARRIVALS: Final = (*_RECEIPTS, "void")
+_ORDERED: Final = ("pack", "unpack", "ship", *_ARRIVALS, "finish", "use", "transform")
 
 
 class Late:
@@ -65,6 +66,8 @@ class Late:
     def arrange(self) -> None:
         """Skips the items that have later events, and takes back those that left only on paper."""
         action = self._context.action
+        if self._effect == "observe":
+            self._arrange_sighting()
         if self._effect not in _ORDERED:
             return
         is_intake = action.vouched and self._effect != "receive"
@@ -79,6 +82,15 @@ class Late:
             self._arrange_parent(self._parent)
         for item in filter(self._is_late, items):
             self._arrange_item(item, items)
+
+    def _arrange_sighting(self) -> None:
+        """Adds a late observation to the histories of the items that the member had then. A report
+        of a problem is left out, because it must not be accepted without placing its hold."""
+        context = self._context
+        if not (context.is_report or context.action.readings or context.action.vouched):
+            for item in filter(self._is_late, dict.fromkeys(context.named())):
+                if self._had(item):
+                    self._pass_over(item)
 
     def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
         later = self._later(item)
@@ -304,7 +316,14 @@ class Late:
         for each in (item, *containers):
             later += self._timeline.openings(each, context.at_ms)
         move = move or self._origin((item, *containers)[-1])
-        if move is None or move.holder != self._member or not later:
+        if move is None or not later:
+            return False
+        # A sender can still void, repeat or observe a shipping while the goods are underway.
+        is_repeat = self._effect == "ship" and move.holder == context.action.receiver
+        is_repeat = is_repeat and not (containers or context.action.quantities)
+        is_sending = (move.effect, move.member) == ("ship", self._member)
+        is_sending = is_sending and (is_repeat or context.rule.who in {"sender", "party"})
+        if move.holder != self._member and not is_sending:
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
             return False
@@ -343,11 +362,13 @@ class Late:
             last, _ = self._timeline.locate(item, first.at_ms - 1)
             return (last is not None and last.holder != first.member) or any(
                 each.member == action.receiver
-                or (each.member == self._member and each.effect in {*_RECEIPTS, "unpack"})
+                or (each.member == self._member and each.effect in {*_ARRIVALS, "unpack"})
                 for each in later
             )
         if self._effect in _RECEIPTS or first.member != self._member:
             return self._effect in _RECEIPTS
+        if self._effect == "void":
+            return True
         if self._effect == "use":
             return later[-1].status != "active"
         if self._context.rule.status == "dispensed":

@@ -14,6 +14,7 @@ from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
 from ledger.supply.amounts import millionths
+from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
@@ -84,7 +85,7 @@ def skip_strays(context: EventContext) -> None:
 
 def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
     """Checks and returns the quantities that an observation lists without serial numbers. Rejects
-    the event if they are not in stock or, with `check_held`, if they are on quality hold."""
+    the event if they were not in stock or, with `check_held`, if they are on quality hold."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
@@ -92,6 +93,9 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         if holding is not None and holding.amount is not None:
             there = millionths(holding.amount)
             held = millionths(holding.held) if check_held and holding.held is not None else 0
+        card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
+        if there < wanted and at_ms > card.opening.at_ms:
+            there = balance_at(card, at_ms).stock
         if there < wanted:
             raise Rejected("supply.not_enough", f"quantities[{index}].amount")
         if there - held < wanted:

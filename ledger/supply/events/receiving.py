@@ -167,9 +167,10 @@ class Arrivals:
             if left and restock is not None and restock.is_return:
                 may_draw = restock.may_be_shipped
                 if may_draw:
-                    left -= self._draw(receiver, item_class, left, self._shipper, only_returns=True)
-                left -= restock.take_amount(item_class, left, quantity.amount.unit)
-                may_draw = may_draw and not restock.may_await_dispensing
+                    left -= self._take_return(quantity, left)
+                if not (may_draw and self._shipper and self._context.action.may_wait):
+                    left -= restock.take_amount(item_class, left, quantity.amount.unit)
+                    may_draw = may_draw and not restock.may_await_dispensing
             if left and may_draw and not self._returning:
                 left -= self._take_from_shipper(quantity, left)
                 may_draw = not (self._shipper and self._context.action.may_wait)
@@ -206,6 +207,21 @@ class Arrivals:
         ask_for_count(context.state, member, lot, 0)  # The alert lasts while goods are awaited.
         self._confirms = True
         return True
+
+    def _take_return(self, quantity: ClassQuantity, wanted: int) -> int:
+        """Receives up to `wanted` from shipments that are marked as returns. Returns how much."""
+        context, lot, sender = self._context, quantity.item_class, self._context.action.shipper
+        implied = [
+            it.count
+            for it in context.card(context.organization, lot).draws
+            if it.container is None
+            and _is_return(context.state, it.shipment)
+            and sender in {None, read_shipment(context.state, it.shipment).sender}
+        ]
+        early = self._confirm_later(quantity, min(wanted, sum(implied)))
+        return early + self._draw(
+            context.organization, lot, wanted - early, sender, only_returns=True
+        )
 
     def _take_from_shipper(self, quantity: ClassQuantity, wanted: int) -> int:
         """Receives up to `wanted` from the sender that the event names, and returns how much."""
@@ -381,7 +397,7 @@ def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str
 def _date_void(context: EventContext, shipment: int) -> None:
     """Dates the moves of a voiding at its shipping, because it says that the goods never left."""
     if context.rule.effect == "void" and (event := EVENT.get(context.state, shipment)):
-        context.settle(event.event_time_ms)
+        context.settle(min(event.event_time_ms, context.action.event_time_ms))
 
 
 def _shipping(state: EntryReader, shipment: int) -> EventEntry:

@@ -9,17 +9,22 @@ If the event does not say which goods it means, such as one pack of a serialized
 the organization's whole stock of the lot. Only a person can lift that.
 """
 
+from itertools import chain, islice
+
 from msgspec.structs import replace
 
 from ledger.schema.goods import HELD_BY_CUSTODIAN, HELD_BY_EVENT, LOT
 from ledger.schema.quality import QUARANTINE
+from ledger.schema.stock import DRAWS_MAX
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
+from ledger.supply.cards import past_stock
 from ledger.supply.custody import class_holds, custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
-from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of
+from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of, within_reach
 from ledger.supply.naming import is_class, names_in
+from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -65,7 +70,28 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     holdings = holdings_of(state, name, member)
     if effect == "observe":
         return bool(holdings)
-    return wanted <= sum([millionths(each.amount) for each in holdings if each.amount is not None])
+    total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
+    return wanted <= total and not (effect == "finish" and _can_write_off(context, quantity))
+
+
+def _can_write_off(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if a write-off can take its goods like any other event: from cases, deliveries
+    or the stock at its time. Otherwise, it may mean goods that the organization has shipped."""
+    action, member, lot = context.action, context.organization, quantity.item_class
+    if any(context.container(each).contents for each in context.named()):
+        return False  # The quantity may only describe those contents.
+    places = (containers_at(context.state, lot, it) for it in (member, incoming(member)))
+    sealed = 0  # These goods cannot be unpacked, because they would lose their containers' holds.
+    for item, count in islice(chain(*places), DRAWS_MAX):
+        if (found := custody_of(context.state, item)) and found.holds & ~HELD_BY_EVENT:
+            sealed += count
+    is_alone = not action.items and len(action.quantities) == 1
+    if action.may_wait and is_alone and context.rule.status == "destroyed" and not sealed:
+        return True  # Destroyed goods reach no one, so the event can wait for their return.
+    had = past_stock(context.card(member, lot), action.event_time_ms)
+    return (
+        millionths(quantity.amount) <= max(had, within_reach(context.state, lot, member)) - sealed
+    )
 
 
 def leaving_quarantine(context: EventContext) -> list[str]:

@@ -2,7 +2,8 @@
 
 An event is a line such as `H shipping 4 P`: a member, a business step, containers, a number of
 bags, and a receiver or the words `returned`, `intake` or `outside`. A count that is `short` finds
-that an unpacked bag has been lost.
+that an unpacked bag has been lost. A receipt may end with `from` and its sender. An inspection may
+find bags `damaged`, or `conformant` again. Damaged bags are the first to be destroyed.
 """
 
 from collections import Counter
@@ -24,7 +25,17 @@ PALLETS = (
     *("packing pallet {case}", "unpacking pallet {case}"),
     *("shipping pallet {to}", "receiving pallet"),
 )
-LOSSES = ("stock_taking {n} short", "destroying 1")
+LOSSES = ("stock_taking {n} short",)
+WRITE_OFFS = ("destroying 1", "destroying {n}", "retail_selling 1")
+VOIDS = ("void_shipping {n} {to}", "void_shipping {case} {to}")
+RETURNS = (
+    *("shipping {n} returned {to}", "receiving {n} returned from {to}"),
+    *("shipping {n} {to}", "receiving {n} from {to}"),
+    *("dispensing {n}", "receiving {n} returned ward"),
+)
+"""Use these instead of `LOOSE`, whose receipts do not say where their goods are from."""
+SIGHTINGS = ("storing {n}", "inspecting {n}", "storing {case}", "inspecting {case}")
+HOLDS = ("inspecting {n} damaged", "inspecting {n} conformant")
 ENDINGS = (
     *("shipping {case} outside", "receiving {case} returned", "dispensing {case}"),
     *("destroying {case}", "decommissioning {case}"),
@@ -39,6 +50,11 @@ class Bags:
         """The bags that are directly in each place or container."""
         self.places: dict[str, str] = {}
         """The place of each container. `>H` means on the way to H."""
+        self.damaged = Counter[str]()
+        """How many of each member's unpacked bags are set aside."""
+        self._sent = Counter[tuple[str, str, str]]()
+        """What is surely underway, by sender, receiver, and container or kind of shipping."""
+        self._counted: set[str] = set()
 
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
@@ -48,12 +64,44 @@ class Bags:
         if count != self.total(who) - lost or self.bags[who] < lost:
             return False
         self.bags.update({who: -lost, f"{who} lost": lost})
+        self._counted.update(sender for sender, _, _ in +self._sent if sender == who)
+        return True
+
+    def _inspect(self, who: str, count: int, word: str) -> bool:
+        if word in CONTAINERS:
+            return self.places.get(word) == who
+        damaged = self.damaged[who] + count * {"damaged": 1, "conformant": -1}.get(word, 0)
+        if damaged < 0 or max(count, damaged) > self.bags[who]:
+            return False
+        self.damaged[who] = damaged
         return True
 
     def happen(self, line: str) -> bool:
         """Applies an event, or returns False if it is physically impossible."""
         who, step, *words = line.split()
         count = sum(int(it) for it in words if it.isdigit())
+        if step in {"storing", "inspecting"}:
+            return self._inspect(who, count, words[-1])
+        kind = next((it for it in words if it in {*CONTAINERS, "returned"}), "")
+        route = (words[-1], who, kind) if "from" in words else (who, words[-1], kind)
+        is_void = step == "void_shipping"
+        if is_void and who in self._counted:
+            return False  # Voided goods never left, so that count would have included them.
+        if (is_void or "from" in words) and self._sent[route] < (count or 1):
+            return False
+        if not self._move(who, step, words, count):
+            return False
+        if step == "destroying":
+            self.damaged -= Counter({who: count})
+        elif is_void or "from" in words:
+            self._sent[route] -= count or 1
+        elif step == "shipping" and words[-1] in MEMBERS:
+            self._sent[route] += count or 1
+        elif step == "receiving":  # The goods may be from any sender.
+            self._sent -= Counter({it: count or 1 for it in self._sent if it[1] == who})
+        return True
+
+    def _move(self, who: str, step: str, words: list[str], count: int) -> bool:
         named = [it for it in words if it in CONTAINERS]
         if step == "stock_taking":
             return self._count(who, count, lost=int("short" in words))
@@ -62,25 +110,28 @@ class Bags:
         parent = named.pop(0) if step.endswith("packing") else ""
         if (parent and self.places.get(parent, who) != who) or words[-1] == who:
             return False
-        if who == "W" and step in {"dispensing", "administering", "compounding"}:
+        if who == "W" and step in {"dispensing", "administering", "compounding", "retail_selling"}:
             return False
         is_away = words[-1] in {"outside", "intake"} or (named and "returned" in words)
         away = f"{who} outside" if is_away else ""
-        ward = f"{who} ward"
+        ward, is_local = f"{who} ward", words[-1] in {"returned", "ward"}
         source, target = {
             "shipping": (who, away or f">{words[-1]}"),
-            "receiving": (away or (ward if "returned" in words else f">{who}"), who),
+            "receiving": (away or (ward if is_local else f">{who}"), who),
             "dispensing": (who, ward),
             "administering": (ward if self.bags[ward] else who, "used"),
+            "void_shipping": (f">{words[-1]}", who),
+            "retail_selling": (who, "used"),
             "compounding": (who, "used"),
             "destroying": (who, "used"),
             "decommissioning": (who, "used"),
             "packing": (who, parent),
             "unpacking": (parent, who),
         }[step]
+        there = self.bags[source] - (0 if step == "destroying" else self.damaged[source])
         if named and self.places.get(named[0]) == source:
             self.places[named[0]] = target
-        elif not named and 0 < (count := count or self.bags[source]) <= self.bags[source]:
+        elif not named and 0 < (count := count or there) <= there:
             self.bags.update({source: -count, target: count})
         else:
             return False

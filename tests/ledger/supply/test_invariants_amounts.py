@@ -87,12 +87,16 @@ class Amounts(RuleBasedStateMachine):
             found.update(pot if who in self.where[box] else {})
         return found
 
+    def sources(self, who: str, box: str = "") -> list[Pot]:
+        """Returns a member's deliveries and boxes, except `box`."""
+        boxes = [pot for it, pot in self.boxes.items() if it != box and self.has(who, it)]
+        return [*(self.sent[each, who] for each in MEMBERS), *boxes]
+
     def take(self, who: str, pot: dict[str, int], act: Callable[[], Result], box: str = "") -> bool:
         """Captures an event that takes `pot` from free stock, and follows the steps that it
         implies. The ledger chooses among the member's own deliveries and boxes, except `box`."""
         boxes = [each for each in self.boxes if each != box and self.has(who, each)]
-        sources = [*(self.sent[each, who] for each in MEMBERS), *(self.boxes[it] for it in boxes)]
-        allowed = self.known(pot) and Counter(pot) <= sum(sources, self.free(who))
+        allowed = self.known(pot) and Counter(pot) <= sum(self.sources(who, box), self.free(who))
         # Goods on hold count as stock, so they are not replaced by implied steps.
         allowed = allowed and all(
             pot[it] <= self.free(who)[it] for it in +self.held[who] if it in pot
@@ -154,16 +158,16 @@ class Amounts(RuleBasedStateMachine):
 
     @rule(who=WHO, pot=AMOUNTS)
     def destroy(self, who: str, pot: dict[str, int]) -> None:
-        """Destroys an amount, starting with the held part. Goods that are packed or in transit are
-        quarantined instead."""
-        allowed = Counter(pot) <= self.reachable(who)
-        assert self.chain.observe(who, "destroying", quantities=quantities(pot)).ok == allowed
-        if allowed:
-            unmatched = list(Counter(pot) - self.loose[who])
+        """Destroys an amount, starting with the held part. If that needs goods which the member
+        has shipped, the lot is quarantined instead."""
+        result = self.chain.observe(who, "destroying", quantities=quantities(pot))
+        assert result.ok == (Counter(pot) <= self.reachable(who))
+        if result.ok:
+            unmatched = list(Counter(pot) - sum(self.sources(who), self.loose[who]))
             self.release(who, unmatched)
             pot = {each: pot[each] for each in pot if each not in unmatched}
-            self.loose[who].subtract(pot)
             self.held[who] = self.held[who] - Counter(pot)
+            self.take(who, pot, lambda: result)
             self.destroyed[who].update(pot)
 
     @rule(who=WHO, pot=AMOUNTS)

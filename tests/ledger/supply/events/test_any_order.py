@@ -157,7 +157,7 @@ class Gateways:
 
     def _uses(self, index: int) -> set[tuple[str, str]]:
         member, step, *words = self._lines[index].split()
-        is_use = step not in {"receiving", "unpacking"}
+        is_use = step not in {"receiving", "unpacking", "void_shipping"}
         return {(member, each) for each in words if each in ITEMS and is_use}
 
     def result(self, name: str) -> tuple[Any, tuple[str, ...]]:
@@ -195,6 +195,12 @@ HISTORIES = {
     "a pack follows its tote by a detour": """
         0 M packing K a b, 7 M unpacking K b, 4 M shipping b H, 5 H receiving b, 1 M shipping K W,
         2 W receiving K, 6 H shipping b W, 3 W receiving b""",
+    "a packing overtakes a voided shipping": """
+        1 M shipping c W, 2 M void_shipping c W, 0 M packing L c""",
+    "a receipt overtakes a corrected shipping": """
+        0 M shipping c W, 2 M void_shipping c W, 3 M shipping c W, 1 W receiving c""",
+    "a delivery overtakes the sender's observations": """
+        2 M storing c, 0 M shipping c W, 3 M departing c, 1 W receiving c""",
     "a pack comes back unnamed and ships again": """
         2 M shipping c H, 3 H receiving c, 4 H packing P c, 5 H shipping P M, 6 M receiving P,
         7 M unpacking P, 0 M shipping c W, 1 W receiving c""",

@@ -14,6 +14,7 @@ from ledger.state import decoded
 from ledger.supply import cards, timeline
 from ledger.supply.events import draws, fillings, recounting
 from ledger.supply.holdings import Moves
+from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
@@ -27,6 +28,10 @@ from tests.ledger.supply.bags import (
     LOOSE,
     MEMBERS,
     PALLETS,
+    RETURNS,
+    SIGHTINGS,
+    VOIDS,
+    WRITE_OFFS,
     Bags,
     history,
 )
@@ -48,12 +53,14 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
         fields: dict[str, Any] = {
             "event_time_ms": chain.timestamp_ms - 100 + index,
             "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
-            "receiver": MEMBERS.get(words[-1]),
-            "disposition": "returned" if "returned" in words else None,
+            "shipper" if "from" in words else "receiver": MEMBERS.get(words[-1]),
+            "disposition": next((it for it in words if it in DISPOSITIONS), None),
             "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
             "vouched": "intake" in words,
             "may_wait": True,
         }
+        if "ward" in words:
+            fields["shipper"] = MEMBERS[who]
         if step == "stock_taking":
             fields["disposition"] = "completeness_verified"
         if step.endswith("packing"):
@@ -101,6 +108,8 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             count = sum(Moves().after(decoded(chain.state), lot(), it)[0] for it in locations)
             if count != real.total(place) * 10**6:
                 found.append(f"stock: {place} has {count / 10**6}, not {real.total(place)}")
+        if (free := usable(chain, member)) != real.total(who) - real.damaged[who]:
+            found.append(f"usable: {who} has {free}")
     found += [f"uncertain: {it}" for it in uncertain(chain)]
     return found + [f"debt: {it}" for it in debtors(chain)]
 
@@ -440,6 +449,47 @@ def test_a_shuffled_history_gives_the_true_stock(
     lines, real = history(rng, kinds + COUNTS, 14)
     order = rng.sample(range(len(lines)), len(lines))
     assert not faults(chain, lines, order, real), (lines, order)
+
+
+@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("kinds", [LOOSE + WRITE_OFFS + SIGHTINGS, RETURNS + VOIDS], ids=len)
+def test_shuffled_mishaps_give_the_true_stock(
+    chain: SupplyHarness, kinds: tuple[str, ...], seed: int
+) -> None:
+    rng = Random(seed)
+    lines, real = history(rng, kinds + CASES, 14)
+    order = rng.sample(range(len(lines)), len(lines))
+    assert not faults(chain, lines, order, real), (lines, order)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "H shipping 10 P, P receiving 2, P destroying 1",
+        "H packing case 10, H unpacking case 2, H destroying 1",
+        "H shipping 10 P, H void_shipping 4 P, H destroying 1",
+        "H shipping 10 P, H void_shipping 10 P, H shipping 10 P, P receiving 8",
+        "H shipping 8 P, H void_shipping 8 P, H stock_taking 10, H shipping 1 P",
+        "H packing tote 2, H shipping tote P, H void_shipping tote P, H shipping tote W",
+        "H shipping 7 returned P, P receiving 5 returned from H, P shipping 4 H",
+        "H storing 10, H packing case 4, H inspecting case, H shipping case P",
+    ],
+)
+def test_a_mishap_gives_the_true_stock_in_every_order(chain: SupplyHarness, text: str) -> None:
+    lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
+    assert all(map(real.happen, lines))
+    for order in permutations(range(len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, list(order), real), order
+
+
+def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) -> None:
+    text = "H shipping 10 P, H shipping 10 P, H shipping 10 W, P receiving 10, P dispensing 11"
+    first, second, elsewhere, receipt, use = begin(chain, text)
+    assert chain.capture(*first) == chain.capture(*receipt) == OK
+    assert chain.capture(*elsewhere).code == "supply.not_enough"
+    assert chain.capture(*second) == OK
+    assert (chain.capture(*use).code, debtors(chain)) == ("supply.unverified", ["hospital"])
 
 
 @pytest.mark.parametrize(
