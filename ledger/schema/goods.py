@@ -598,15 +598,14 @@ class EmptiedEntry(Record, frozen=True):
 class HoldingEntry(Record, frozen=True):
     """The quantity of a lot at one location: `pieces` packs with serial numbers, and an `amount`
     without them. Of that amount, `packed` is in containers, and `held` is outside containers and
-    on quality hold, most recently as of `held_ms`. Of the `pieces`, `unnamed` are gone: they were
-    dispensed by lot, so the ledger cannot tell which they are."""
+    on quality hold. Of the `pieces`, `unnamed` are gone: they were dispensed by lot, so the ledger
+    cannot tell which they are."""
 
     pieces: Unsigned
     amount: Amount | None
     packed: Amount | None
     held: Amount | None
     unnamed: Unsigned = 0
-    held_ms: Milliseconds = 0
 
 
 class OutcomeEntry(Record, frozen=True):

@@ -14,6 +14,7 @@ DEBTS_MAX: Final = 64
 DOSE_LINES_MAX: Final = 64
 DRAWS_MAX: Final = 32
 FILLINGS_MAX: Final = 32
+HOLD_LINES_MAX: Final = 32
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
 
@@ -67,6 +68,21 @@ class CardLine(Record, frozen=True):
     carried: Unsigned = 0
     awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
+
+
+class HoldLine(Record, frozen=True):
+    """A `change` in the unpacked amount that is on hold, in millionths. If the holds came to more
+    than there was at that time, `limit` is the whole unpacked amount."""
+
+    at_ms: Milliseconds
+    change: int
+    limit: Unsigned | None = None
+
+
+class HoldLogEntry(Record, frozen=True):
+    """Changes in an amount on hold, oldest first."""
+
+    lines: Annotated[tuple[HoldLine, ...], Meta(max_length=HOLD_LINES_MAX)]
 
 
 class Balance(Record, frozen=True):
@@ -271,6 +287,10 @@ PACKED_AMOUNT: Final = Table(
     "bulk/", PackedAmountEntry, terminated("container") + uint64("event") + text("class")
 )
 """How each event changed the amount of a lot directly in a container, for shipment files."""
+HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))
+"""The latest holds and releases of each unpacked amount."""
+UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))
+"""The reports that a member's quarantine of a lot stands in for, if it has no other cause."""
 RECOUNT: Final = Table("recount/", RecountEntry, terminated("member") + text("class"))
 """The lots of each member for which a limit kept the ledger from working out a late event."""
 UNNAMED: Final = MeteredTable(

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
-from ledger.schema.stock import UNNAMED, DoseLine
+from ledger.schema.stock import UNNAMED, DoseLine, HoldLine
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
 from ledger.supply.doses import NO_DOSES, doses_of, with_doses
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
@@ -132,9 +133,10 @@ def hold_amount(request: Request, item_class: str, location: str, *, held: bool)
     entry = HOLDING.get(state, item_class, location)
     if entry is None or entry.amount is None:
         return False
-    loose = amount_of(loose_at(state, item_class, location), entry.amount.unit) if held else None
-    held_ms = request.block.timestamp_ms if loose else 0
-    put_holding(state, item_class, location, replace(entry, held=loose, held_ms=held_ms))
+    count, log = loose_at(state, item_class, location), HoldLog(state, item_class, location)
+    now_ms, loose = request.block.timestamp_ms, amount_of(count if held else 0, entry.amount.unit)
+    log.append(HoldLine(now_ms, count, count) if held else HoldLine(now_ms, -log.held()))
+    put_holding(state, item_class, location, replace(entry, held=loose))
     return entry.held != loose
 
 
@@ -158,7 +160,7 @@ def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
-    __slots__ = ("_blocked", "_changes", "_hold_changes", "_targets", "_units")
+    __slots__ = ("_blocked", "_changes", "_holds", "_reports", "_targets", "_units")
 
     def __init__(self) -> None:
         self._changes: dict[tuple[str, str], list[int]] = {}
@@ -167,8 +169,10 @@ class Moves:
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
-        self._hold_changes: dict[tuple[str, str], tuple[int, int]] = {}
-        """The change in the amount on hold, in millionths, and its time, by (lot, location)."""
+        self._holds: dict[tuple[str, str], HoldLine] = {}
+        """The holds that goods inherit, by (lot, location)."""
+        self._reports: dict[tuple[str, str], HoldLine] = {}
+        """The custodian's own holds and releases, by (lot, location)."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
@@ -220,13 +224,19 @@ class Moves:
         _, count, packed = self._changes.get((lot, location), (0, 0, 0))
         return sums.count + count, sums.count + count - sums.packed - packed
 
-    def hold(self, tally: Tally, location: str, at_ms: int, sign: int = 1) -> None:
-        """Puts the unpacked amounts in `tally` on hold at `location`, as of `at_ms`. If `sign` is
-        -1, releases them, unless there has been a hold since then."""
-        self._units.update(tally.units)
+    def hold(self, tally: Tally, location: str, at_ms: int) -> None:
+        """Puts the unpacked amounts in `tally` on hold at `location`. Only a release that is
+        reported from now on, and happened at or after `at_ms`, can end that."""
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
-            self._hold_changes[item_class, location] = sign * count, at_ms
+            self._holds[item_class, location] = HoldLine(at_ms, count)
+
+    def report(self, tally: Tally, location: str, at_ms: int, sign: int) -> None:
+        """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
+        them if `sign` is -1. Goods that also leave `location` take their hold along instead."""
+        for item_class, count in tally.amounts.items():
+            self._change(item_class, location, 0, 0, 0)
+            self._reports[item_class, location] = HoldLine(at_ms, sign * count)
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Marks the amounts in `tally` at `location` as packed, or as unpacked if `sign` is -1."""
@@ -265,53 +275,77 @@ class Moves:
         time of the moves.
         """
         state = request.state
-        arrived: dict[tuple[str, str], int] = {}
-        dates: dict[tuple[str, str], int] = {}
+        arrived: dict[tuple[str, str], list[HoldLine]] = {}
         left: dict[tuple[str, str], _Sums] = {}
         # Iterate in the event's order, so that every node reports the same short lot.
         for at, (pieces, count, packed) in self._changes.items():
-            if not (pieces or count or packed or at in self._hold_changes):
+            if not (pieces or count or packed or at in self._holds or at in self._reports):
                 continue
             sums = left[at] = _sums(HOLDING.get(state, *at))
             loose = sums.count - sums.packed
             sums.pieces += pieces
             sums.count += count
             sums.packed += packed
-            staying = sums.count - sums.packed
-            is_first = held_first or parts_of(at[1])[2] == "decommissioned"
-            gone = min(sums.held, loose - staying if is_first else sums.held - staying)
-            if held_too and gone > 0:
-                sums.held -= gone
-                target = self._targets.get(at)
-                if target is not None:
-                    arrived[at[0], target] = arrived.get((at[0], target), 0) + gone
-                    dates[at[0], target] = max(dates.get((at[0], target), 0), sums.held_ms, at_ms)
-            field = fields.get(at[0], "quantities")
-            if sums.count < sums.packed:
+            staying, field = sums.count - sums.packed, fields.get(at[0], "quantities")
+            if staying < 0:
                 raise Rejected("supply.not_enough", field)
-            if sums.count - sums.packed < sums.held:
+            is_found = parts_of(at[1])[2] == "decommissioned"
+            if staying < sums.held and not (held_too or is_found):
                 raise Rejected("supply.quarantined", field)
+            if staying != loose or at in self._reports:
+                is_first = is_found or (held_too and held_first)
+                log = HoldLog(state, *at)
+                since_ms = max(log.last_ms, at_ms)
+                self._log_move(log, at, at_ms, staying - loose, held_first=is_first)
+                gone, sums.held = sums.held - min(log.held(), staying), log.held()
+                if gone > 0 and (target := self._targets.get(at)):
+                    arrived.setdefault((at[0], target), []).append(HoldLine(since_ms, gone))
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
         for at, sums in left.items():
-            change, change_ms = self._hold_changes.get(at, (0, 0))
-            held_ms = max(sums.held_ms, dates.get(at, 0), change_ms if change > 0 else 0)
-            if change_ms < held_ms:
-                change = max(change, 0)
-            held = max(sums.held + arrived.get(at, 0) + change, 0)
-            held = min(held, sums.count - sums.packed)
+            held = self._add_holds(state, at, sums, arrived.get(at, []), at_ms)
             unit = sums.unit or self._units.get(at[0], "")
             after = HoldingEntry(
                 sums.pieces,
                 amount_of(sums.count, unit),
                 amount_of(sums.packed, unit),
                 amount_of(held, unit),
-                held_ms=held_ms if held else 0,
             )
             put_holding(state, *at, after if sums.pieces or sums.count else None)
             _count_unnamed(state, at[1], at[0])
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
+
+    def _log_move(
+        self, log: HoldLog, at: tuple[str, str], at_ms: int, gain: int, *, held_first: bool
+    ) -> None:
+        """Updates the holds of a (lot, location) whose unpacked amount changes by `gain`."""
+        if gain > 0:
+            log.make_room(at_ms, gain)
+        if at in self._reports:
+            log.insert(self._reports[at])
+        elif held_first and (gone := min(log.held(), -gain)) > 0:
+            log.append(HoldLine(at_ms, -gone))
+
+    def _add_holds(
+        self,
+        state: Overlay,
+        at: tuple[str, str],
+        sums: "_Sums",
+        arrived: list[HoldLine],
+        at_ms: int,
+    ) -> int:
+        """Adds the holds that goods bring to a (lot, location). Returns the amount on hold."""
+        if not (sums.held or arrived or at in self._holds):
+            return 0
+        log, loose = HoldLog(state, *at), sums.count - sums.packed
+        for line in arrived:
+            log.insert(line)
+        if at in self._holds:
+            log.append(self._holds[at])
+        if log.held() > loose:
+            log.append(HoldLine(at_ms, 0, loose))
+        return log.held()
 
 
 @dataclass(slots=True)
@@ -324,7 +358,6 @@ class _Sums:
     packed: int
     held: int
     unit: str | None
-    held_ms: int = 0
 
 
 def _sums(entry: HoldingEntry | None) -> _Sums:
@@ -334,6 +367,4 @@ def _sums(entry: HoldingEntry | None) -> _Sums:
         return _Sums(entry.pieces, 0, 0, 0, None)
     packed = 0 if entry.packed is None else millionths(entry.packed)
     held = 0 if entry.held is None else millionths(entry.held)
-    return _Sums(
-        entry.pieces, millionths(entry.amount), packed, held, entry.amount.unit, entry.held_ms
-    )
+    return _Sums(entry.pieces, millionths(entry.amount), packed, held, entry.amount.unit)

@@ -98,6 +98,7 @@ class EventContext:
         "onsets",
         "organization",
         "passed",
+        "posted",
         "refilled",
         "request",
         "rule",
@@ -145,6 +146,8 @@ class EventContext:
         outside supplier cannot release anything."""
         self.cards: dict[tuple[str, str], CardEntry] = {}
         """The stock cards that have changed and are not saved yet, by (member, lot)."""
+        self.posted: dict[str, None] = {}
+        """The lots whose stock cards the event has changed."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.refilled: dict[str, None] = {}
@@ -502,6 +505,7 @@ class EventContext:
         changes: defaultdict[str, Counter[str]] = defaultdict(Counter)
         borrowers: defaultdict[str, list[str]] = defaultdict(list)
         for (member, lot), card in self.cards.items():
+            self.posted[lot] = None
             if self._post(member, lot, is_correction=is_correction):
                 borrowers[lot].append(member)
             # Goods that cancel an unverified surplus arrive without raising the stock. Even a gain
@@ -513,13 +517,13 @@ class EventContext:
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
         }
-        # A loss does not say which goods are missing, so assume that those on hold are still here.
-        is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
-        held_first = self.action.declares_error or not (is_loss or self.action.despite_hold)
-        held_first = held_first and not is_count(self.action)
-        self.moves.write(
-            self.request, fields, self.at_ms, held_too=self._moves_held, held_first=held_first
-        )
+        # A write-off reports which holds it ends (`ledger.supply.events.finishing`).
+        held_first = not (self.rule.effect == "finish" or self.action.despite_hold or is_correction)
+        held_first = (held_first or self.action.declares_error) and not is_count(self.action)
+        held_too = self._moves_held
+        if not held_too and fields and self.shipment == self.number:
+            held_too, held_first = self.onsets.passes_amounts(fields), False
+        self.moves.write(self.request, fields, self.at_ms, held_too=held_too, held_first=held_first)
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes[lot][location] += count
         for lot, gains in changes.items():

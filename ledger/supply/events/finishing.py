@@ -222,10 +222,18 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
         context.moves.carry(tally, location_of(context.organization, each), end_location)
     context.check_lots(sum(len(tally.classes()) for tally in tallies.values()))
     loose = context.amounts(check_held=not may_be_held)
-    context.moves.move_loose(loose, context.organization, end_location)
+    _end_amounts(context, loose, end_location)
     if len(found) < 2:
         context.before = next(iter(found), "active")
     return _sum(*tallies.values(), loose)
+
+
+def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
+    """Moves unpacked amounts to their final `location`. A write-off takes those on hold first."""
+    context.moves.move_loose(loose, context.organization, location)
+    # A loss does not say which goods are missing, so assume that those on hold are still here.
+    if context.rule.held and context.action.disposition != "unknown":
+        context.moves.report(loose, context.organization, context.at_ms, -1)
 
 
 def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:

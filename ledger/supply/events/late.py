@@ -367,13 +367,11 @@ class Late:
             )
         if self._effect in _RECEIPTS or first.member != self._member:
             return self._effect in _RECEIPTS
-        if self._effect == "void":
-            return True
         if self._effect == "use":
             return later[-1].status != "active"
         if self._context.rule.status == "dispensed":
             return first.is_return or first.status == "administered"
-        return first.is_return and is_export(action)
+        return self._effect == "void" or (first.is_return and is_export(action))
 
     def _bridge_gap(self, item: str, later: list[Move]) -> None:
         """Handles an event that an item's `later` moves cannot follow. A shipping may begin a round

@@ -13,6 +13,7 @@ from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
+from ledger.schema.stock import HoldLine
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
@@ -23,6 +24,7 @@ from ledger.supply.quality.cold_chain import is_outside, is_signed
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import mark_suspect
+from ledger.supply.quality.verdicts import can_hold
 from ledger.supply.tallies import Tally
 
 OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
@@ -94,7 +96,9 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
             there = millionths(holding.amount)
             held = millionths(holding.held) if check_held and holding.held is not None else 0
         card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
-        if there < wanted and at_ms > card.opening.at_ms:
+        if there < wanted and context.is_report:
+            there = wanted if can_hold(context, quantity.item_class, HoldLine(at_ms, wanted)) else 0
+        elif there < wanted and at_ms > card.opening.at_ms:
             there = balance_at(card, at_ms).stock
         if there < wanted:
             raise Rejected("supply.not_enough", f"quantities[{index}].amount")

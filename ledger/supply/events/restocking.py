@@ -21,6 +21,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.events.vouching import break_up
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import ended, note_doses
 from ledger.supply.packed_amounts import containers_at
 from ledger.supply.tallies import Tally
@@ -83,6 +84,8 @@ class Restock:
                 self._taken.add_amount(item_class, amount)
                 self.sources[status] = None
                 found += part
+                if status == "decommissioned":
+                    HoldLog(context.state, item_class, context.organization).forget_releases()
         return found
 
     def _free(self, lot: str, status: Status, wanted: int) -> int:

@@ -36,6 +36,7 @@ from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import is_count
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import latest
+from ledger.supply.hold_log import HoldLog
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
@@ -60,6 +61,8 @@ def undo(context: EventContext) -> int | None:
     _check(context, entry)
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     reverse_stated(context, number.number)
+    for each in action.quantities:
+        HoldLog(context.state, each.item_class, context.organization).forget_releases()
     if entry.holds_stock:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")

@@ -5,7 +5,7 @@ hold follows the goods: any hold goes along with a shipment to a member, but onl
 outside customers and the outputs of a transformation.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from chain.types import MINUTE_MS
@@ -15,6 +15,7 @@ from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, S
 from ledger.schema.supply_fields import Hold
 from ledger.state import Overlay
 from ledger.supply.custody import active_recalls, class_holds, origin_at
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.timeline import LATE_MS
@@ -79,6 +80,11 @@ class Onsets:
         if hold == "recalled":
             self.recalled[name] = None
         return True
+
+    def passes_amounts(self, lots: Iterable[str]) -> bool:
+        """Returns whether the event may move the unpacked amounts of `lots` that are on hold."""
+        logs = (HoldLog(self._request.state, it, self._request.member) for it in lots)
+        return self._keeps_holds and all(it.began_after(self._at_ms) for it in logs)
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state

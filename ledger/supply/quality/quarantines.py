@@ -23,6 +23,7 @@ from ledger.schema.goods import (
     HELD_BY_REGULATOR,
 )
 from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantineLift, QuarantinePlace
+from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import has_goods, hold_amount
@@ -53,6 +54,9 @@ def place(request: Request, action: QuarantinePlace) -> None:
     if not rights:
         raise Rejected("quarantine.not_permitted", "subject")
     known = QUARANTINE.get(request.state, action.subject, request.author)
+    if is_class(action.subject) and UNMATCHED.get(request.state, action.subject, organization):
+        known = None  # A late event could end that quarantine, but must not end this one.
+        UNMATCHED.put(request.state, action.subject, organization, entry=None)
     # A manufacturer's or regulator's event may have quarantined only its own stock.
     if known is not None and not (is_class(action.subject) and known.right != rights[0]):
         raise Rejected("quarantine.exists", "subject")
@@ -68,6 +72,14 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
         change_holds(request, subject, bit=BITS[right], held=True)
     else:
         place_hold(request.state, subject, BITS[right])
+
+
+def withdraw(request: Request, lot: str) -> None:
+    """Ends the quarantine that the sender's events placed on its own stock of a lot."""
+    QUARANTINE.put(request.state, lot, request.author, entry=None)
+    UNMATCHED.put(request.state, lot, request.member, entry=None)
+    if "custodian" not in _placed(request, lot):
+        _lift(request, lot, HELD_BY_CUSTODIAN)
 
 
 def lift(request: Request, action: QuarantineLift) -> None:
@@ -90,6 +102,7 @@ def lift(request: Request, action: QuarantineLift) -> None:
     lifted: tuple[Right, ...] = ()
     if entry is not None:
         request.state.write(key, QUARANTINE, None)
+        UNMATCHED.put(request.state, action.subject, action.organization, entry=None)
         lifted = (entry.right,)
     elif not amount_lifted:
         lifted = _inherited(request, action.subject, organization)

@@ -6,7 +6,8 @@ person lifts it (`ledger.supply.quality.quarantines`). Other organizations must 
 report.
 
 If the event does not say which goods it means, such as one pack of a serialized lot, it quarantines
-the organization's whole stock of the lot. Only a person can lift that.
+the organization's whole stock of the lot. Only a person can lift that, unless a late event shows
+that the reported quantity was unpacked and in stock.
 """
 
 from itertools import chain, islice
@@ -15,22 +16,32 @@ from msgspec.structs import replace
 
 from ledger.schema.goods import HELD_BY_CUSTODIAN, HELD_BY_EVENT, LOT
 from ledger.schema.quality import QUARANTINE
-from ledger.schema.stock import DRAWS_MAX
+from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.schema.supply_fields import ClassQuantity
-from ledger.supply.amounts import millionths
-from ledger.supply.cards import past_stock
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.cards import balance_at, past_stock
 from ledger.supply.custody import class_holds, custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
-from ledger.supply.holdings import ended, has_goods, holdings_of, in_transit, parts_of, within_reach
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import (
+    ended,
+    has_goods,
+    holdings_of,
+    in_transit,
+    loose_at,
+    parts_of,
+    within_reach,
+)
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.quarantines import impose
+from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS
 
 
 def hold_unmatched(context: EventContext) -> None:
@@ -43,13 +54,71 @@ def hold_unmatched(context: EventContext) -> None:
     manual = [each for each in action.readings if each.device is None]
     if context.verdict != "hold" and not any(is_outside_for_lots(context, it) for it in manual):
         return
-    for name in [each.item_class for each in action.quantities if _is_unmatched(context, each)]:
+    for quantity in [each for each in action.quantities if _is_unmatched(context, each)]:
+        name = quantity.item_class
         context.unmatched.append(name)
+        _await_goods(context, quantity)
         if QUARANTINE.get(context.state, name, request.author) is None:
             impose(request, name, "custodian", adverse_term(action) or "temperature", None)
         if (lot := lot_of(context.state, name)) is not None:
             history = context.history(name, lot.history)
             LOT.put(context.state, name, entry=replace(lot, history=history))
+
+
+def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
+    """Remembers an unmatched report if a late event could still match it. Any other report makes
+    the quarantine last until a person lifts it."""
+    state, name, entry = context.state, quantity.item_class, None
+    known, lot = UNMATCHED.get(state, name, context.organization), lot_of(state, name)
+    is_open = known is not None or QUARANTINE.get(state, name, context.request.author) is None
+    is_loose = context.rule.effect == "observe" and context.action.parent is None
+    if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
+        line = HoldLine(context.at_ms, min(millionths(quantity.amount), LOT_MILLIONTHS_MAX))
+        lines = (*(known.lines if known else ()), line)
+        entry = HoldLogEntry(lines) if len(lines) <= HOLD_LINES_MAX else None
+    UNMATCHED.put(state, name, context.organization, entry=entry)
+
+
+def match_reports(context: EventContext) -> None:
+    """Narrows the organization's quarantines to the reported quantities, if the event shows that
+    those were unpacked and in stock."""
+    if not context.action.binding:
+        return
+    member = context.organization
+    named = (each.item_class for each in context.action.quantities)
+    for lot in dict.fromkeys([*named, *context.posted]):
+        known = UNMATCHED.get(context.state, lot, member) if is_class(lot) else None
+        if known and lot not in context.unmatched and can_hold(context, lot, *known.lines):
+            withdraw(context.request, lot)
+            for line in known.lines:
+                _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
+
+
+def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
+    """Returns True if the organization had the unpacked goods of late `reports` at their times, and
+    still has those that it has not released or written off since."""
+    state, member = context.state, context.organization
+    card = context.card(member, lot)
+    for each in reports:
+        then = balance_at(card, each.at_ms)
+        if each.at_ms <= card.opening.at_ms or then.stock - then.packed < each.change:
+            return False
+    return HoldLog(state, lot, member).held(*reports) <= loose_at(state, lot, member)
+
+
+def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
+    """Puts unpacked amounts of the organization's stock on hold, as of `at_ms`."""
+    member = context.organization
+    for lot, count in amounts.amounts.items():
+        log = HoldLog(context.state, lot, member)
+        # Goods that were written off since then need the hold too, because they may come back.
+        gone = log.held() + count - log.held(HoldLine(at_ms, count))
+        lost = {ended(member, "decommissioned"): context.card(member, lot).lost}
+        for place in (ended(member, "destroyed"), *lost) if gone else ():
+            if (part := min(gone, loose_at(context.state, lot, place) - lost.get(place, 0))) > 0:
+                context.moves.hold(context.goods(lot, part), place, at_ms)
+    context.moves.report(amounts, member, at_ms, 1)
+    context.settle()
 
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
@@ -69,7 +138,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
         return False
     holdings = holdings_of(state, name, member)
     if effect == "observe":
-        return bool(holdings)
+        return bool(holdings) and not can_hold(context, name, HoldLine(context.at_ms, wanted))
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not (effect == "finish" and _can_write_off(context, quantity))
 
@@ -106,7 +175,8 @@ def quarantined_sources(context: EventContext) -> list[str]:
     return [
         lot
         for lot, location in context.moves.sources()
-        if class_holds(context.state, lot, member=parts_of(location)[0]).bits & HELD_BY_CUSTODIAN
+        if parts_of(location)[2] == "active"
+        and class_holds(context.state, lot, member=parts_of(location)[0]).bits & HELD_BY_CUSTODIAN
     ]
 
 
@@ -174,5 +244,10 @@ def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: b
     for each in action.output_quantities if effect == "transform" else action.quantities:
         if each.item_class not in context.unmatched and (lots is None or each.item_class in lots):
             amounts.add_amount(each.item_class, each.amount)
-    context.moves.hold(amounts, location, context.at_ms, 1 if holds else -1)
+    if not holds:
+        context.moves.report(amounts, location, context.at_ms, -1)
+    elif lots or effect == "ship" or context.now_ms > context.at_ms + LATE_MS:
+        context.moves.hold(amounts, location, context.at_ms)
+    else:
+        _hold_as_of(context, amounts, context.at_ms)
     context.settle()

@@ -25,6 +25,7 @@ from tests.ledger.supply.bags import (
     CASES,
     CONTAINERS,
     COUNTS,
+    HOLDS,
     LOOSE,
     MEMBERS,
     PALLETS,
@@ -36,6 +37,7 @@ from tests.ledger.supply.bags import (
     history,
 )
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.quality_harness import quarantine
 
 ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
 Story = list[tuple[str, SupplyCapture]]
@@ -422,8 +424,55 @@ def test_a_receipt_closes_the_shipment_of_the_sender_that_it_names(chain: Supply
         assert (waiting, senders, usable(chain, "pharmacy")) == ([], ["hospital"], 1)
 
 
-def test_a_late_shipping_of_held_stock_needs_a_release(chain: SupplyHarness) -> None:
-    text = "H shipping 4 P, H inspecting 10, H inspecting 10"
+def test_a_late_shipping_takes_a_later_hold_along(chain: SupplyHarness) -> None:
+    text = "H shipping 4 P, P receiving 4, H inspecting 9 damaged, H shipping 1 P"
+    late, receipt, hold, after = begin(chain, text)
+    assert chain.capture(*hold) == chain.capture(*late) == chain.capture(*receipt) == OK
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy")) == (0, 1)
+    assert chain.capture(*after).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize(("cause", "left"), [("", 8), ("person", 0), ("vague report", 0)])
+def test_a_late_unpacking_narrows_a_quarantine_without_another_cause(
+    chain: SupplyHarness, cause: str, left: int
+) -> None:
+    packing, late, hold = begin(chain, "H packing case 10, H unpacking case, H holding 2")
+    assert chain.capture(*packing) == chain.capture(*hold) == OK
+    assert usable(chain, "hospital") == 0
+    if cause == "person":
+        assert chain.submit("hospital-nurse", quarantine(lot())) == OK
+    elif cause:
+        assert chain.observe("hospital", "holding", quantities=quantities((lot(), 1, 0, "LTR"))).ok
+    assert chain.capture(*late) == OK
+    assert usable(chain, "hospital") == left
+
+
+@pytest.mark.parametrize("step", ["destroying", "decommissioning"])
+@pytest.mark.parametrize("position", range(3))
+def test_goods_that_come_back_from_a_write_off_keep_a_late_hold(
+    chain: SupplyHarness, step: str, position: int
+) -> None:
+    hold, end, back = begin(chain, f"H holding 2, H {step} 2, H receiving 2 returned")
+    undo = (chain.declare, end) if step == "destroying" else (chain.capture, back)
+    steps: list[Any] = [(chain.capture, end), undo]
+    steps.insert(position, (chain.capture, hold))
+    assert all(submit(*event).ok for submit, event in steps)
+    assert usable(chain, "hospital") == 8
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_order_frees_damaged_goods(chain: SupplyHarness, seed: int) -> None:
+    rng = Random(seed)
+    lines, real = history(rng, LOOSE + (HOLDS + WRITE_OFFS) * 2, 14)
+    found = faults(chain, lines, rng.sample(range(len(lines)), len(lines)), real)
+    if not any(it.startswith("supply.quarantined") for it in found):
+        assert all(it.startswith("usable") for it in found), lines
+        for who, member in MEMBERS.items():
+            assert usable(chain, member) <= real.total(who) - real.damaged[who], lines
+
+
+def test_a_late_export_of_held_stock_needs_a_release(chain: SupplyHarness) -> None:
+    text = "H shipping 4 outside, H inspecting 10, H inspecting 10"
     (who, late), (_, hold), (_, release) = begin(chain, text)
     assert chain.capture(who, replace(hold, disposition="damaged")) == OK
     result = chain.capture(who, late)
@@ -472,6 +521,10 @@ def test_shuffled_mishaps_give_the_true_stock(
         "H shipping 8 P, H void_shipping 8 P, H stock_taking 10, H shipping 1 P",
         "H packing tote 2, H shipping tote P, H void_shipping tote P, H shipping tote W",
         "H shipping 7 returned P, P receiving 5 returned from H, P shipping 4 H",
+        "H destroying 1, H inspecting 6 damaged, H destroying 4, H inspecting 1 conformant",
+        "H inspecting 10 damaged, H destroying 10",
+        "H shipping 10 P, P receiving 8, P inspecting 2 damaged, P destroying 1",
+        "H compounding 1, H inspecting 2 damaged, H destroying 1, H stock_taking 8",
         "H storing 10, H packing case 4, H inspecting case, H shipping case P",
     ],
 )
