@@ -6,7 +6,7 @@ across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized i
 unserialized quantities, and a *loose* amount is one that is not in a container.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, get_args
@@ -265,14 +265,14 @@ class Moves:
         at_ms: int,
         *,
         held_too: bool,
-        held_first: bool,
+        held_first: Callable[[str, str], bool] | None,
     ) -> None:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
         can move only if `held_too` is true, and stay on hold at their destination. They are taken
-        before the other amounts if `held_first` is true, and otherwise after them. `at_ms` is the
-        time of the moves.
+        before the other amounts if `held_first(lot, location)` is true, and otherwise after them.
+        `at_ms` is the time of the moves.
         """
         state = request.state
         arrived: dict[tuple[str, str], list[HoldLine]] = {}
@@ -293,7 +293,7 @@ class Moves:
             if staying < sums.held and not (held_too or is_found):
                 raise Rejected("supply.quarantined", field)
             if staying != loose or at in self._reports:
-                is_first = is_found or (held_too and held_first)
+                is_first = is_found or bool(sums.held and held_first and held_first(*at))
                 log = HoldLog(state, *at)
                 since_ms = max(log.last_ms, at_ms)
                 self._log_move(log, at, at_ms, staying - loose, held_first=is_first)

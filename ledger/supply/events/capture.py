@@ -55,7 +55,6 @@ from ledger.supply.quality.verdicts import (
     hold_lots,
     hold_unmatched,
     leaving_quarantine,
-    match_reports,
 )
 
 _ADDING: Final = ("commission", "pack", "attach")
@@ -120,7 +119,6 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if context.is_late and not was_late:
         _record(context, reversed_event)
     draws.review(context)
-    match_reports(context)
     note_corrections(context)
 
 

@@ -55,6 +55,7 @@ from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import RETURNED, Rule, is_count
 from ledger.supply.histories import append_event
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, note_doses, parts_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
@@ -517,12 +518,9 @@ class EventContext:
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
         }
-        # A write-off reports which holds it ends (`ledger.supply.events.finishing`).
-        held_first = not (self.rule.effect == "finish" or self.action.despite_hold or is_correction)
-        held_first = (held_first or self.action.declares_error) and not is_count(self.action)
-        held_too = self._moves_held
-        if not held_too and fields and self.shipment == self.number:
-            held_too, held_first = self.onsets.passes_amounts(fields), False
+        is_shipping = bool(fields) and self.shipment == self.number
+        held_too = self._moves_held or (is_shipping and self.onsets.passes_amounts(fields))
+        held_first = self._takes_held_first if self._moves_held and not is_correction else None
         self.moves.write(self.request, fields, self.at_ms, held_too=held_too, held_first=held_first)
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes[lot][location] += count
@@ -577,6 +575,18 @@ class EventContext:
             if self.action.step == "retail_selling":
                 line = DoseLine(at_ms, named_sold=change)
             note_doses(self.state, self.organization, lot, line)
+
+    def _takes_held_first(self, lot: str, location: str) -> bool:
+        """Returns True if the goods that the event takes from `location` are those on hold. A
+        write-off reports that itself (`ledger.supply.events.finishing`)."""
+        action = self.action
+        if is_count(action) or action.declares_error:
+            return not is_count(action)
+        if parts_of(location)[0] != location:
+            is_loss = action.disposition == "unknown" and self.rule.effect == "finish"
+            return not (is_loss or action.despite_hold)
+        is_shipping = self.rule.effect == "ship"
+        return is_shipping and not HoldLog(self.state, lot, location).began_after(self.at_ms)
 
     @property
     def _moves_held(self) -> bool:

@@ -92,6 +92,7 @@ def match_reports(context: EventContext) -> None:
             withdraw(context.request, lot)
             for line in known.lines:
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
+                context.review(member, lot, line.at_ms)  # Draws can go back now.
 
 
 def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:

@@ -133,6 +133,13 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
             "6012345",
         ),
         ("H shipping 5 P, P receiving 1, P shipping 1 outside", "021"),
+        (
+            (
+                "H packing case 8, H shipping case W, W receiving case, W stock_taking 8, "
+                "W unpacking case 8, W inspecting 3 damaged"
+            ),
+            "014352",
+        ),
         ("H packing case 10, H unpacking case, H packing case 8, H shipping case P", "2301"),
         ("H dispensing 9, H packing case 1, H unpacking case 1, H shipping 1 W", "3102"),
         (
@@ -523,6 +530,7 @@ def test_shuffled_mishaps_give_the_true_stock(
         "H shipping 7 returned P, P receiving 5 returned from H, P shipping 4 H",
         "H destroying 1, H inspecting 6 damaged, H destroying 4, H inspecting 1 conformant",
         "H inspecting 10 damaged, H destroying 10",
+        "H shipping 2 returned P, H inspecting 3 damaged",
         "H shipping 10 P, P receiving 8, P inspecting 2 damaged, P destroying 1",
         "H compounding 1, H inspecting 2 damaged, H destroying 1, H stock_taking 8",
         "H storing 10, H packing case 4, H inspecting case, H shipping case P",
