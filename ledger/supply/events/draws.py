@@ -34,6 +34,7 @@ from ledger.supply.events.relocating import Place, holder_of, move_to, packed_in
 from ledger.supply.events.settling import place_underway
 from ledger.supply.holdings import Moves, free_at, loose_at
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
+from ledger.supply.quality.verdicts import match_reports
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
 
@@ -109,6 +110,12 @@ def yield_to_unpacking(context: EventContext) -> None:
 def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
     review_moved(context)
+    _review_cards(context)
+    match_reports(context)
+    _review_cards(context)
+
+
+def _review_cards(context: EventContext) -> None:
     while context.unreviewed:
         if is_nearly_spent(context.state, context.action):
             # Rejecting a true event would be worse than leaving some guesses unchecked.
