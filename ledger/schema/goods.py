@@ -496,6 +496,8 @@ class ContainerEntry(Record, frozen=True):
       inside without reporting that it was unpacked, or 0 if there was none
     - `scanned_ms`: the latest time at which an item inside was received or observed
     - `receipts`: each member's latest receipt of an item inside, newest first
+    - `ahead_ms`: until this event time, it may have had items that `contents` lacks, although its
+      own history shows no unpacking
     """
 
     generation: Unsigned
@@ -513,6 +515,7 @@ class ContainerEntry(Record, frozen=True):
     opened: EventNumber = 0
     scanned_ms: Milliseconds = 0
     receipts: Annotated[tuple[Receipt, ...], Meta(max_length=RECEIVERS_MAX)] = ()
+    ahead_ms: Milliseconds = 0
 
     def emptied(self) -> "ContainerEntry":
         """Returns a copy of this entry that has no contents and counts one more emptying."""
@@ -541,23 +544,26 @@ class RemarkEntry(Record, frozen=True):
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
     - `emptied`: the event took out its old contents after it had been refilled
+    - `held`: the event could not write it off, and put it on hold instead
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     """
 
-    kind: Literal["unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "taken"]
+    kind: Literal[
+        "unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "held", "taken"
+    ]
     custodian: MemberId | None = None
     packed: Packed | None = None
 
 
 class SettledEntry(Record, frozen=True):
     """Where `item` was before a late event let it move to the end of its history. The event
-    cannot be reversed if the item is a container whose old contents it has `restocked`."""
+    cannot be reversed if it has `rearranged` what a tote left with a customer or a ward."""
 
     item: Item
     custodian: MemberId
     shipment: EventNumber | None
     packed: Packed | None
-    restocked: bool = False
+    rearranged: bool = False
 
 
 class DetourEntry(Record, frozen=True):
@@ -569,9 +575,11 @@ class DetourEntry(Record, frozen=True):
 
 
 class PackedItemsEntry(Record, frozen=True):
-    """The items that a packing event lists, from which a late emptying finds the old contents."""
+    """The items that a packing event lists, from which a late emptying finds the old contents.
+    If the container `had_none` before, its earlier packings need not be read."""
 
     items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX)]
+    had_none: bool = False
 
 
 class EmptiedEntry(Record, frozen=True):
@@ -580,8 +588,7 @@ class EmptiedEntry(Record, frozen=True):
     Emptying does not update the items that were inside. When such an item is next read, its
     custodian, quality holds, time out of temperature range and count of times dispensed (`uses`)
     come from this entry. So does its `status`, if the container's was final, such as dispensed.
-    In that case, `loose` has the amounts that were inside, and `is_refuted` means that a late
-    return has shown that the container was not emptied after all.
+    In that case, `is_refuted` means that a late return has shown that it was not emptied after all.
     """
 
     custodian: MemberId
@@ -591,7 +598,6 @@ class EmptiedEntry(Record, frozen=True):
     event: EventNumber
     status: Status = "active"
     uses: Unsigned = 0
-    loose: Annotated[tuple[Content, ...], Meta(max_length=LOTS_MAX)] = ()
     is_refuted: bool = False
 
 
@@ -764,9 +770,7 @@ CONTAINER: Final = MeteredTable(
     "container/", ContainerEntry, text("item"), lambda it: _cost(it.contents)
 )
 """The contents of each container."""
-EMPTIED: Final = MeteredTable(
-    "emptied/", EmptiedEntry, terminated("item") + uint32("generation"), lambda it: _cost(it.loose)
-)
+EMPTIED: Final = Table("emptied/", EmptiedEntry, terminated("item") + uint32("generation"))
 """The state of a container each time it was emptied."""
 HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") + uint32("page"))
 """Earlier events of an item or lot, in fixed-size pages."""
@@ -778,7 +782,8 @@ OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("cl
 """The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
 source. The head of each list is stored under the source and an empty lot name."""
 RECORDED_LINKS: Final = Table("recorded-links/", LinksEntry, uint64("event"))
-"""What each recorded transformation has linked, so that it can be reversed."""
+"""What each recorded transformation has linked, so that it can be reversed. Also has the output
+lots of any other that consumed a container, whose packing may be reported late."""
 RECORDED_OUTPUT: Final = Table(
     "recorded-output/", NumberEntry, terminated("member") + text("item or class")
 )

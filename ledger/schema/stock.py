@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Milliseconds, Unsigned
-from ledger.schema.supply_fields import Amount, Item, LotName
+from ledger.schema.supply_fields import Amount, Item, LotName, Status
 from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
 CARD_LINES_MAX: Final = 128
@@ -172,12 +172,14 @@ class DrawnEntry(Record, frozen=True):
 
 class Filling(Record, frozen=True):
     """`member` reported packing `wanted` millionths of a lot, which is negative for an unpacking
-    and None for an emptying. As far as the ledger knows, the contents changed by `change`."""
+    and None for an emptying. As far as the ledger knows, the contents changed by `change`. An
+    emptying with a final `status` is assumed, and left the goods with a customer or a ward."""
 
     at_ms: Milliseconds
     member: _Location
     wanted: int | None
     change: int = 0
+    status: Status = "active"
 
 
 class FillingsEntry(Record, frozen=True):

@@ -122,7 +122,7 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
         status=emptied.status if entry.status == "active" else entry.status,
         holds=entry.holds | emptied.holds,
         exposure_ms=exposure_inside(entry, packed, emptied.exposure_ms, emptied.cleared_ms),
-        uses=emptied.uses,
+        uses=max(entry.uses, emptied.uses),
     )
 
 

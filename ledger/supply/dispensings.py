@@ -7,7 +7,6 @@ same form, with which a recall finds outside customers.
 """
 
 from collections.abc import Iterator
-from typing import Final
 
 from ledger.schema.goods import (
     DISPENSING,
@@ -20,11 +19,8 @@ from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export, names_patient
-from ledger.supply.naming import ANY_GOODS, names_in, wider_class
+from ledger.supply.naming import ANY_GOODS, wider_class
 from ledger.supply.tallies import Tally
-
-_ENTRY_COST: Final = 4
-"""The work of writing an index entry (`ledger.supply.events.metering`)."""
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
@@ -37,35 +33,11 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     state, member = context.state, context.organization
     given = _with_passed(context, given)
     for index in indexes_of(context):
-        for content in _bounded(given) or (Content(ANY_GOODS, 1, None),):
+        for content in bounded(given) or (Content(ANY_GOODS, 1, None),):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
         for item in () if context.action.binding else context.named():
             index.put(state, item, member, context.number, entry=DispensingEntry(1, None))
-
-
-def add_late_contents(context: EventContext, container: str) -> None:
-    """Lists the goods of a late packing under the events that have since sold or dispensed
-    `container`, which may have come back. Existing entries keep their quantities."""
-    state, timeline, at_ms = context.state, context.timeline, context.at_ms
-    assert state.meter is not None, "only events pack goods"
-    for handover in timeline.handovers(container, at_ms, context.now_ms):
-        index, given = EXPORT if handover.status == "exported" else DISPENSING, Tally()
-        for quantity in context.action.quantities:
-            if quantity.item_class not in context.unmatched:
-                given.add_amount(quantity.item_class, quantity.amount)
-        for item in names_in(context.action.items):
-            state.meter.spend(1)
-            if all(it > handover or it.stays_in(container) for it in timeline.after(item, at_ms)):
-                entry = context.known(item)
-                context.tally(item, entry, given)
-                if entry.packed is None or entry.packed.container != container:
-                    given.count(item)  # A recall by serial number cannot find the container.
-        for each in _bounded(given):
-            state.meter.spend(_ENTRY_COST)
-            key = each.item_class, handover.member, handover.number
-            if index.get(state, *key) is None:
-                index.put(state, *key, entry=DispensingEntry(each.pieces, each.amount))
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:
@@ -80,9 +52,9 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
                 index.put(context.state, name, context.organization, number, entry=None)
 
 
-def _bounded(given: Tally) -> tuple[Content, ...]:
+def bounded(given: Tally) -> tuple[Content, ...]:
     """Returns the goods in `given`, with no more than a lot can have. A late event counts goods
-    twice if one of its containers has since been packed into another."""
+    twice if it lists a container and its contents."""
     given.amounts = {name: min(count, LOT_MILLIONTHS_MAX) for name, count in given.amounts.items()}
     return given.contents()
 
@@ -90,12 +62,7 @@ def _bounded(given: Tally) -> tuple[Content, ...]:
 def _with_passed(context: EventContext, given: Tally) -> Tally:
     """Returns `given` and the items that a late event gave without moving them."""
     found = Tally(given.contents())
-    is_given = context.rule.who == "dispenser" or is_export(context.action)
-    for item in context.passed if is_given else ():
-        entry = context.known(item)
-        context.tally(item, entry, found)
-        if entry.contains:
-            found.count(ANY_GOODS)  # The container may have held other goods at that time.
+    found.add(bounded(context.passed_goods))
     context.check_lots(len(found.classes()) - len(given.classes()))
     return found
 

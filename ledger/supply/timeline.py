@@ -1,6 +1,7 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
@@ -11,8 +12,8 @@ from ledger.schema.goods import (
     EVENT,
     ITEM,
     PACKED_ITEMS,
+    RECENT_EVENTS_MAX,
     REMARK,
-    EmptiedEntry,
     EventEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
@@ -26,6 +27,8 @@ LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
 READS_MAX: Final = 32_768
 """How many history entries one event may read to be judged, and again to settle its items."""
+HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
+"""The statuses of goods whose recipients or products a recall has to find."""
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
 _LIKE_PACKING: Final[dict[Effect, Effect]] = {"attach": "pack", "detach": "unpack"}
@@ -92,6 +95,7 @@ class Timeline:
         self._state = state
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
+        self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
         self._cut: set[str] = set()
@@ -120,6 +124,12 @@ class Timeline:
         for _ in range(NESTED_LEVELS_MAX + 1):
             moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
             last = max((it for it in moves if not it.is_rescan), default=None)
+            if last is not None and last.is_filling:
+                # A case that the ledger packed after this filling arrived is still on its pallet.
+                outer = max(
+                    (it for it in moves if not (it.is_rescan or it.is_filling)), default=last
+                )
+                last = outer if outer.is_applied and outer.number > last.number else last
             if last is None or last.container is None:
                 return max(moves, default=None), containers
             item = last.container
@@ -138,8 +148,11 @@ class Timeline:
         return last, [move.container, *containers]
 
     def _emptying_after(self, packing: Move, until_ms: int) -> Move | None:
-        emptyings = self.emptyings(packing.container or "")
-        return next((it for it in emptyings if packing[:2] < it[:2] and it.at_ms <= until_ms), None)
+        """Returns the emptying that undid `packing`, or the move that left the goods behind."""
+        for each in self.emptyings(container := packing.container or ""):
+            if packing[:2] < each[:2] and each.at_ms <= until_ms:
+                return self.refills(container).get(each, each)
+        return None
 
     def since_applied(self, item: str) -> tuple[Move | None, list[Move]]:
         """Returns the move of `item` that the ledger carried out last, and those dated after it,
@@ -201,8 +214,7 @@ class Timeline:
         """Returns the items that were directly in `container` at `at_ms`, or None if some may have
         been packed too many events ago."""
         emptied = [it[:2] for it in self.emptyings(container) if it.at_ms <= at_ms]
-        if not emptied and container in self._cut:
-            return None
+        is_complete = bool(emptied) or container not in self._cut
         packed: dict[str, None] = {}
         for move in self._moves_of(container):
             if move.is_filling and move.at_ms <= at_ms and all(it <= move[:2] for it in emptied):
@@ -210,11 +222,29 @@ class Timeline:
                 names = dict.fromkeys(entry.items if entry else ())
                 self._count_reads(len(names))
                 packed |= names
+                is_complete = is_complete or (entry is not None and entry.had_none)
+        if not is_complete:
+            return None
         return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]
+
+    def packed_before(self, container: str, at_ms: int) -> list[str]:
+        """Returns the items that may have been directly in `container` at `at_ms`. Unlike
+        `contents`, it reads as far back as necessary, and includes items that had left."""
+        entry, found = ITEM.get(self._state, container), dict[str, None]()
+        numbers = latest(self._state, container, entry.history if entry else NO_HISTORY, READS_MAX)
+        self._count_reads(len(numbers) // RECENT_EVENTS_MAX)
+        for number in numbers:
+            listed, event = PACKED_ITEMS.get(self._state, number), EVENT.get(self._state, number)
+            self._count_reads(1 + len(listed.items if listed else ()))
+            if listed and event and event.parent == container and time_of(event) <= at_ms:
+                found |= dict.fromkeys(listed.items)
+                if listed.had_none:
+                    break
+        return list(found)
 
     def handovers(self, container: str, from_ms: int, until_ms: int) -> list[Move]:
         """Returns the moves that gave `container`, or one around it, to a patient or an outside
-        customer in a period. The period ends early if the container is emptied."""
+        customer in a period, or consumed it. The period ends early if the container is emptied."""
         found: dict[Move, None] = {}
         periods = [(container, from_ms, until_ms)]
         while periods:
@@ -222,7 +252,7 @@ class Timeline:
             moves = [it for it in self.after(item, start_ms) if it.at_ms <= end_ms]
             self._count_reads(LOOK_BACK_MAX)
             for move in moves:
-                if move.effect == "use" or move.status in {"exported", "dispensed", "administered"}:
+                if move.effect == "use" or move.status in HANDED_OVER:
                     found[move] = None
                 if move in self.emptyings(item):
                     break
@@ -255,21 +285,31 @@ class Timeline:
             if self._before is None:
                 generations = generations[: len(moves)]
             found = [EMPTIED.get(self._state, container, each) for each in generations]
-            numbers = [each.event for each in found if each is not None and not each.is_refuted]
+            numbers = [each.event for each in found if each is not None]
             numbers += [it.number for it in moves if self._is_late_emptying(it.number, container)]
-            self._emptyings[container] = [each for each in moves if each.number in numbers]
+            reported = [it for it in moves if it.number in numbers and not it.is_filling]
+            # Two containers may each have been in the other, so `follow` can come back here.
+            self._emptyings[container], self._refills[container] = reported, {}
+            for before, move in pairwise(moves):
+                if move.is_filling and (before.container is None or move.number in numbers):
+                    last, _ = self.follow(before, move.at_ms)
+                    # If the ledger ended the container after this filling, a clock was wrong.
+                    is_ended = last is not None and last.status not in {"active", "destroyed"}
+                    if last and is_ended and not (last.is_applied and last.number > move.number):
+                        self._refills[container][move] = last
+            self._emptyings[container] = sorted([*reported, *self._refills[container]])
         return self._emptyings[container]
 
-    def left_behind(self, container: str, emptying: Move) -> tuple[int, EmptiedEntry] | None:
-        """Returns the generation of contents that stayed with a customer or a ward, and its entry,
-        if `emptying` is a refill that took `container` to have come back empty."""
-        entry = CONTAINER.get(self._state, container) if emptying.is_filling else None
-        for generation in range(entry.generation if entry else 0)[::-1][:LOOK_BACK_MAX]:
-            self._count_reads(1)
-            emptied = EMPTIED.get(self._state, container, generation)
-            if emptied is not None and emptied.event == emptying.number:
-                return generation, emptied
-        return None
+    def refills(self, container: str) -> dict[Move, Move]:
+        """Returns the fillings of `container` after it had been sold, used or discarded, each with
+        the move that did so. With no return in between, it came back without its contents."""
+        self.emptyings(container)
+        return self._refills[container]
+
+    def returns_after(self, container: str, at_ms: int) -> int:
+        """Returns how often `container` was dispensed and then returned after `at_ms`."""
+        pairs = pairwise(self.after(container, at_ms))
+        return sum([left.status == "dispensed" and back.is_return for left, back in pairs])
 
     def _is_late_emptying(self, number: int, container: str) -> bool:
         remark = REMARK.get(self._state, number, container)
@@ -308,6 +348,8 @@ class Timeline:
         if is_child:
             effect = _LIKE_PACKING.get(effect, effect)
         if effect in ("observe", "attach", "detach") or kind == "retracted":
+            return None
+        if kind == "held" and rule.status == "decommissioned":
             return None
         if is_child and effect not in ("pack", "unpack") and not is_guess:
             return None

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from client.epcis.facts import hidden_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Kind
-from client.epcis.planning import PlannedEvent
+from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.epcis.service.jobs import Job, Wait
 from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
@@ -23,7 +23,7 @@ from ledger.schema.stock import CARD, UNNAMED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import custody_of
 from ledger.supply.debts import unbacked
-from ledger.supply.events.steps import is_given
+from ledger.supply.events.steps import is_given, rule_of
 from ledger.supply.holdings import ended, holdings_of
 from ledger.supply.naming import is_class
 from limits.budget import FairBudget
@@ -81,6 +81,8 @@ class Batch:
         """The time of the first event about each item. Amounts add up in any order."""
         self.given: set[str] = set()
         """The ledger's names for the items that go to patients."""
+        self.filled: set[str] = set()
+        """The ledger's names for the containers that get new contents."""
         self.declarations: list[PlannedEvent] = []
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
@@ -99,6 +101,8 @@ class Batch:
                 self.items.setdefault(name, event.event_time_ms)
                 if is_dose:
                     self.given.add(name)
+                if each is event.parent and rule_of(outline).effect == "pack":
+                    self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
@@ -199,6 +203,9 @@ class WaitingEvents:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
+                wait = first.progress.waiting[first]
+                if item in batch.filled and wait.code != BEHIND and wait.goods in {"", item}:
+                    continue  # A tote's late sale may wait for this refill to show that it is back.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
                 # Comparing whole batches too keeps two documents from waiting for each other.

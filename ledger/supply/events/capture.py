@@ -31,10 +31,12 @@ from ledger.supply.events import (
     counting,
     draws,
     finishing,
+    handovers,
     implied,
     observing,
     packing,
     receiving,
+    refills,
     settling,
     shipping,
     transforming,
@@ -115,10 +117,14 @@ def _capture(request: Request, action: SupplyCapture) -> None:
         observing.dispute(context)
     _record(context, reversed_event)
     was_late = context.is_late
+    context.timeline.refresh()
+    refills.rearrange(context)
     settling.settle(context)
+    refills.pass_on_uses(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
     draws.review(context)
+    handovers.update_indexes(context)
     note_corrections(context)
 
 
@@ -194,6 +200,7 @@ def apply_event(context: EventContext) -> int | None:
         late = Late(context)
         late.arrange()
         implied.imply(context)
+        late.add_absent()
         if effect in _REMOVING:
             apply_verdict(context)
         if not implied.is_repeat(context):

@@ -78,6 +78,8 @@ def label(context: EventContext, item: str) -> ItemEntry:
         return new
     if known.status not in {"decommissioned", "undone"}:
         raise Rejected("supply.already_commissioned")
+    if known.status == "decommissioned":  # A late packing may have put goods inside.
+        vouching.break_up(context, item, known.custodian, known.status)
     return _recommissioned(new, known, known.history)
 
 

@@ -257,7 +257,8 @@ class _Review:
         if not _is_changeable(context, container):
             return 0
         spare = self._lowest(self._own_levels, at_ms, self._next_move_ms(container, at_ms))
-        if self._was_at_hand(container, at_ms) is False:
+        at_hand = self._was_at_hand(container, at_ms)
+        if at_hand is False or (at_hand and self._source_of(container, at_ms) is None):
             spare = draw.count
         # A late unpacking may have left less in the container than was drawn.
         return self._movable(spare) + fillings.missing_at(context, container, self._lot, at_ms)
@@ -342,7 +343,9 @@ class _Review:
             return None
         moves = context.timeline.after(container, at_ms - 1)
         if any(it.is_filling and it.at_ms == at_ms for it in moves):
-            return Source.PACKING
+            # The ward must have these goods, because their earlier return may be waiting.
+            is_dispensed = any(it.status == "dispensed" for it in moves)
+            return None if is_dispensed else Source.PACKING
         had = had_in_stock(context, self._member, container, at_ms)
         return Source.STOCK if had else Source.INCOMING
 
@@ -361,7 +364,7 @@ class _Review:
         for line in fillings.fillings_of(context, container, self._lot):
             if line.at_ms > at_ms:
                 if line.wanted is None:
-                    break
+                    return lowest if line.status == "active" else 0  # A ward may have returned it.
                 level += line.wanted + sum([it.count for it in draws if it.at_ms == line.at_ms])
                 lowest = min(lowest, level)
         return lowest
@@ -415,7 +418,10 @@ class _Review:
 def _is_changeable(context: EventContext, container: str) -> bool:
     """Returns True if the ledger may change its guesses about what a container holds."""
     found = custody(context, container)
-    return not found.holds and found.status == "active"
+    if found.holds or found.status == "active":
+        return not found.holds
+    ending, _ = context.timeline.locate(found.outermost, context.now_ms)
+    return ending is not None and ending.status == found.status
 
 
 def _put_back(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:

@@ -15,12 +15,15 @@ from chain.types import DAY_MS, MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
+    EVENT,
+    HELD_BY_EVENT,
     HOLDING,
     ITEM,
     LOT,
     RECEIVERS_MAX,
     REMARK,
     ContainerEntry,
+    Content,
     History,
     ItemEntry,
     Receipt,
@@ -63,7 +66,8 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import Timeline
+from ledger.supply.timeline import Move, Timeline
+from ledger.supply.usage import PIECE
 
 FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
@@ -80,6 +84,7 @@ class EventContext:
         "_class_holds",
         "_containers",
         "_named",
+        "_redated",
         "_scan_times",
         "action",
         "at_ms",
@@ -87,9 +92,11 @@ class EventContext:
         "borrowed",
         "cards",
         "corrected",
+        "enclosed",
         "excursion",
         "foreign_prefixes",
         "guard",
+        "handed",
         "is_held",
         "is_late",
         "is_report",
@@ -99,6 +106,7 @@ class EventContext:
         "onsets",
         "organization",
         "passed",
+        "passed_goods",
         "posted",
         "refilled",
         "request",
@@ -107,6 +115,7 @@ class EventContext:
         "skipped",
         "state",
         "timeline",
+        "timeline_before",
         "unmatched",
         "unreviewed",
         "unsettled",
@@ -126,6 +135,8 @@ class EventContext:
         self.at_ms = min(action.event_time_ms, self.now_ms)
         """When the event happened, which cannot be in the future."""
         self.timeline = Timeline(self.state)
+        self.timeline_before = Timeline(self.state, before=number)
+        """The histories without this event, even once it is stored."""
         self.onsets = Onsets(request, action, rule.effect)
         self.is_late = False
         """Whether the event was put before later ones (`ledger.supply.events.late`)."""
@@ -133,8 +144,16 @@ class EventContext:
         """The container that a late event fills or empties, if it has moved on since."""
         self.corrected: dict[str, Tally] = {}
         """What each member gains or loses because the event is late."""
+        self.handed: defaultdict[Move, Tally] = defaultdict(Tally)
+        """How the event changes the goods that other events sold or used inside containers."""
+        self.enclosed: defaultdict[Move, Tally] = defaultdict(Tally)
+        """What those events gain at least, even if their containers have come back."""
+        self._redated: defaultdict[str, Tally] = defaultdict(Tally)
+        """The part of `moves` that has the times of such events, by location."""
         self.passed: list[str] = []
         """The items that a late event does not move, because they have later events."""
+        self.passed_goods = Tally()
+        """What a late event sold or used without moving it, including containers' contents."""
         # The items to move to the ends of their histories (`ledger.supply.events.settling`).
         self.unsettled: dict[str, None] = {}
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
@@ -390,7 +409,10 @@ class EventContext:
 
     def _check_free(self, item: str, entry: ItemEntry) -> None:
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
-        if entry.holds and (own := self._first_hold(item, holds_in(entry.holds))):
+        bits = entry.holds
+        if bits & HELD_BY_EVENT and self._precedes_write_off(item):
+            bits &= ~HELD_BY_EVENT
+        if bits and (own := self._first_hold(item, holds_in(bits))):
             found = [own, of_lot]
             reject_for_hold(min((each for each in found if each is not None), key=ORDER.index))
         if entry.uses and self.rule.effect == "ship":
@@ -403,6 +425,13 @@ class EventContext:
                 self.check_class(content.item_class, origin=origin_of(entry) or None)
             if container.held and not self.onsets.passes_contents:
                 raise Rejected("supply.held_inside")
+
+    def _precedes_write_off(self, item: str) -> bool:
+        """Returns True if the event ships an item to a member before its reported destruction. The
+        hold that the report placed goes along."""
+        is_shipping = self.rule.effect == "ship" and self.action.receiver is not None
+        later = self.timeline.after(item, self.at_ms) if is_shipping else ()
+        return any(each.status == "destroyed" for each in later)
 
     def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
@@ -455,6 +484,21 @@ class EventContext:
         lines = self.card(member, lot).lines
         return bool(lines) and self.at_ms < lines[-1].at_ms
 
+    def hand_over(self, ending: Move, goods: tuple[Content, ...], sign: int) -> None:
+        """Notes that the move `ending` sold or used `goods` too, or did not if `sign` is -1. The
+        caller moves the stock. A ward has the goods from the time of that move."""
+        self.handed[ending].add(goods, sign)
+        self._redated[ended(ending.member, ending.status)].add(goods, sign)
+        event, tally = EVENT.get(self.state, ending.number), Tally(goods)
+        if event is None or ending.status != "dispensed":
+            return
+        is_sold = event.step == "retail_selling"
+        for lot, count in () if is_sold else tally.amounts.items():
+            self.note(ending.member, lot, CardLine(ending.at_ms, dispensed=sign * count))
+        for lot, pieces in tally.pieces.items():
+            doses = {"named_sold" if is_sold else "named_dispensed": sign * pieces * PIECE}
+            note_doses(self.state, ending.member, lot, DoseLine(ending.at_ms, **doses))
+
     def review(self, member: str, lot: str, since_ms: int) -> None:
         """Has a card's counts and draws checked after the event (`ledger.supply.events.draws`)."""
         self.unreviewed[member, lot] = min(since_ms, self.unreviewed.get((member, lot), since_ms))
@@ -496,12 +540,13 @@ class EventContext:
         """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
         more from a location than it has, unless they are a correction of the ledger's own guesses.
         `at_ms` dates them, instead of the event's time."""
-        for (lot, location), change in self.moves.amounts().items():
+        for (lot, location), (count, loose) in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
-            if receiver is None and (change[0] or status == "active"):
-                line = self._line(at_ms or self.action.event_time_ms, status, *change)
+            own = count - self._redated[location].amounts.get(lot, 0)
+            if receiver is None and (own or status == "active"):
+                line = self._line(at_ms or self.action.event_time_ms, status, own, loose)
                 self.note(member, lot, line)
-            elif receiver is not None and change[0] > 0 and self.precedes(receiver, lot):
+            elif receiver is not None and count > 0 and self.precedes(receiver, lot):
                 self.review(receiver, lot, self.at_ms)  # It may have used these goods already.
         changes: defaultdict[str, Counter[str]] = defaultdict(Counter)
         borrowers: defaultdict[str, list[str]] = defaultdict(list)
@@ -530,6 +575,7 @@ class EventContext:
             for member in debts.relieved():
                 self.review(member, lot, self.now_ms)
         self._note_named_doses()
+        self._redated.clear()
         self.moves = Moves()
 
     def _post(self, member: str, lot: str, *, is_correction: bool) -> bool:
@@ -568,8 +614,9 @@ class EventContext:
         at_ms = self.action.event_time_ms
         ward = self.moves.packs_to(ended(self.organization, "dispensed"))
         given = self.moves.packs_to(ended(self.organization, "administered"))
+        redated = self._redated[ended(self.organization, "dispensed")]
         for lot in ward | given:
-            change = ward.get(lot, 0)
+            change = ward.get(lot, 0) - PIECE * redated.pieces.get(lot, 0)
             direct = given[lot] + change if lot in given else 0
             line = DoseLine(at_ms, named_dispensed=change, named_administered=direct)
             if self.action.step == "retail_selling":

@@ -32,15 +32,19 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import (
     LOT_COST,
-    changed_contents,
+    Place,
+    ending_of,
     holder_of,
+    leave_at,
     overtaken,
     quarantine_left,
     repack,
 )
 from ledger.supply.holdings import ended, free_at, loose_at
+from ledger.supply.naming import ANY_GOODS
 from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import Move
 
 _NONE: Final = FillingsEntry(())
 
@@ -70,12 +74,6 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
     """Notes that the member packed `goods` at `at_ms`, or unpacked them if `sign` is -1. Returns
     the part of them by which the container's present contents change."""
     member, rest = context.organization, Tally()
-    if (
-        goods.amounts
-        and context.borrowed == container
-        and _leave_behind(context, container, goods, sign)
-    ):
-        return rest
     inside = Tally(context.container(container).loose).amounts
     for lot, count in goods.amounts.items():
         new = Filling(at_ms, member, sign * count)
@@ -89,24 +87,6 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
             FILLED.put(context.state, lot, container, entry=FilledEntry(container))
         rest.amounts[lot], rest.units[lot] = part, goods.units[lot]
     return rest
-
-
-def _leave_behind(context: EventContext, container: str, goods: Tally, sign: int) -> bool:
-    """Adds `goods` to the contents that later stayed with a customer or a ward, or subtracts them
-    if `sign` is -1. Returns False if the contents of `container` did not end that way."""
-    later = [it for it in context.timeline.emptyings(container) if it.at_ms > context.at_ms]
-    left = context.timeline.left_behind(container, later[0]) if later else None
-    if left is None or context.rule.effect != "pack":
-        return False
-    generation, emptied = left
-    loose = changed_contents(context, emptied.loose, goods.contents(), sign)
-    EMPTIED.put(context.state, container, generation, entry=replace(emptied, loose=loose))
-    source, target = (context.organization, ended(emptied.custodian, emptied.status))[::sign]
-    context.moves.move_loose(goods, source, target)
-    context.corrected.setdefault(context.organization, Tally()).add(goods.contents(), -sign)
-    if emptied.custodian != context.organization:
-        context.corrected.setdefault(emptied.custodian, Tally()).add(goods.contents(), sign)
-    return True
 
 
 def enter_emptying(context: EventContext, container: str) -> None:
@@ -125,25 +105,68 @@ def change(context: EventContext, container: str, lot: str, new: Filling) -> Non
     """Carries out the packing or unpacking `new`, wherever `container` is now."""
     inside = Tally(context.container(container).loose).amounts.get(lot, 0)
     repack(context, container, new.member, lot, insert(context, container, lot, new, inside))
+    if new.wanted is not None and new.wanted > 0:
+        for handover in context.timeline.handovers(container, new.at_ms, context.now_ms):
+            context.enclosed[handover].add(context.goods(lot, new.wanted).contents())
     context.settle(new.at_ms, is_correction=True)
 
 
-def empty_late(context: EventContext, container: str) -> None:
-    """Unpacks the amounts that were in `container` at the time of the event."""
+def _lots_at(context: EventContext, container: str, at_ms: int) -> list[str]:
+    """Returns the lots that may have been directly in `container` at `at_ms`."""
     prefix = FILLINGS.prefix_for(container)
     assert context.state.meter is not None, "only events empty containers"
     lots = []
     for key, entry in context.state.scan(prefix, FILLINGS):
         context.state.meter.spend(1)
-        if any(it.wanted or it.at_ms > context.at_ms for it in entry.lines[-1:]):
+        if any(it.wanted or it.at_ms >= at_ms for it in entry.lines[-1:]):
             lots.append(key[len(prefix) :].decode())
+    return lots
+
+
+def amounts_at(context: EventContext, container: str, at_ms: int) -> Tally:
+    """Returns the amounts that were directly in `container` at `at_ms`, and `ANY_GOODS` if some
+    are no longer known."""
+    found = Tally()
+    for lot in _lots_at(context, container, at_ms):
+        found.add(context.goods(lot, level_at(context, container, lot, at_ms)).contents())
+        if is_forgotten(context, container, lot, at_ms):
+            found.count(ANY_GOODS)
+    return found
+
+
+def empty_late(context: EventContext, container: str, emptying: Filling) -> None:
+    """Takes out the amounts that were in `container` at the time of `emptying`."""
     if context.container(container).loose and (
         custody(context, container).holds
         or quarantine_left(context, container, context.organization)
     ):
         raise overtaken()  # Unpacked amounts cannot inherit every kind of hold.
-    for lot in lots:
-        change(context, container, lot, Filling(context.at_ms, context.organization, None))
+    for lot in _lots_at(context, container, emptying.at_ms):
+        if emptying.status != "active":
+            count = level_at(context, container, lot, emptying.at_ms)
+            _leave(context, container, lot, (emptying, emptying), count)
+        change(context, container, lot, emptying)
+
+
+def restock(context: EventContext, container: str, ending: Move) -> None:
+    """Puts back the amounts that were assumed to have stayed where `ending` took `container`."""
+    state, member, source = context.state, ending.member, ended(ending.member, ending.status)
+    for lot in _lots_at(context, container, ending.at_ms):
+        lines = fillings_of(context, container, lot)
+        left = [it for it in lines if (it.at_ms, it.status) == (ending.at_ms, ending.status)]
+        count = -sum([it.change for it in left])
+        if loose_at(state, lot, source) < count or is_forgotten(
+            context, container, lot, ending.at_ms
+        ):
+            raise overtaken()
+        # The assumed emptying becomes an unpacking, which packing the same amount cancels.
+        kept = [it for it in lines if it not in left]
+        kept += [Filling(context.at_ms, member, -count, -count)] if count else []
+        kept.sort(key=lambda it: it.at_ms)
+        FILLINGS.put(state, container, lot, entry=FillingsEntry(tuple(kept)))
+        if count:
+            context.moves.move_loose(context.goods(lot, count), source, member)
+            change(context, container, lot, Filling(context.at_ms, member, count))
 
 
 def insert(context: EventContext, container: str, lot: str, new: Filling, inside: int) -> int:
@@ -154,7 +177,6 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
     earlier = [each for each in lines if each.at_ms <= new.at_ms]
     later = list(lines[len(earlier) :])
     if (entry := ITEM.get(context.state, container)) and entry.dated_ms > new.at_ms:
-        # A refill can imply an emptying at the same time, which comes first.
         later = _idle_emptyings(context, container, new.at_ms, later) + later
     level = inside - sum([each.change for each in later])
     if new.wanted is not None and level + new.wanted < 0:
@@ -175,8 +197,10 @@ def insert(context: EventContext, container: str, lot: str, new: Filling, inside
         if max(level, abs(line.wanted or 0)) > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
         if more := moved - line.change:
+            # Goods that stayed with a customer were still in the container when it was sold.
+            change_ms = line.at_ms + (line.status != "active")
             note_change(
-                context.state, container, context.number, lot, PackedChange(line.at_ms, more)
+                context.state, container, context.number, lot, PackedChange(change_ms, more)
             )
         if more and line is not new:
             _correct(context, container, lot, (new, line), -more)
@@ -206,8 +230,10 @@ def _idle_emptyings(
 ) -> list[Filling]:
     """Returns the emptyings after `at_ms` that are not `known`, having found none of the lot."""
     times = {each.at_ms for each in known if each.wanted is None}
-    found = (it for it in context.timeline.emptyings(container) if it.at_ms not in times)
-    return [Filling(it.at_ms, it.member, None) for it in found if it.at_ms > at_ms]
+    refills = context.timeline.refills(container)
+    moves = (refills.get(it, it) for it in context.timeline.emptyings(container))
+    found = (it for it in moves if it.at_ms > at_ms and it.at_ms not in times)
+    return [Filling(it.at_ms, it.member, None, status=it.status) for it in found]
 
 
 def _correct(
@@ -217,6 +243,9 @@ def _correct(
     (new, line), state, goods = pair, context.state, context.goods(lot, gain)
     assert state.meter is not None, "only events fill containers"
     state.meter.spend(LOT_COST)
+    if line.status != "active":
+        _leave(context, container, lot, pair, gain)
+        return
     generation = context.container(container).generation
     for each in range(generation)[-FILLINGS_MAX:] if gain > 0 else ():
         emptied = EMPTIED.get(state, container, each)
@@ -236,6 +265,15 @@ def _correct(
         context.moves.move_loose(goods, new.member, line.member)
     context.note(line.member, lot, CardLine(new.at_ms, packed=gain))
     context.note(line.member, lot, CardLine(line.at_ms, packed=-gain))
+
+
+def _leave(
+    context: EventContext, container: str, lot: str, pair: tuple[Filling, Filling], gain: int
+) -> None:
+    """Like `_correct`, for an emptying that left its goods with a customer or a ward."""
+    new, line = pair
+    ending = ending_of(context, container, line.status, line.at_ms)
+    leave_at(context, Place(line.member, status=line.status, ending=ending), new.member, lot, gain)
 
 
 def _lend(context: EventContext, container: str, lot: str, line: Filling, loan: Loan) -> None:

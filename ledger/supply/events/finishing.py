@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
-from ledger.schema.goods import RECORDED_OUTPUT, ItemEntry
+from ledger.schema.goods import RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.stock import DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -27,6 +27,7 @@ from ledger.supply.events.steps import is_export, names_patient
 from ledger.supply.holdings import ended, location_of, note_doses
 from ledger.supply.naming import gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
+from ledger.supply.quality.conditions import terms_of
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
@@ -204,12 +205,10 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
                 raise Rejected("supply.not_custodian")
         if not may_be_held:
             context.check_free(item, entry)
-        if status == "decommissioned" and entry.contains and not is_empty(context.container(item)):
-            # Only the container is decommissioned, so its contents go on hold until unpacked.
-            waits = True
-        if waits:
+        if (status == "decommissioned" and _is_full(context, item)) or waits:
             # With no single prior status, the event is irreversible. Its holds can be lifted.
             found[None] = None
+            REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
             context.write(item, entry)
             return
         found[entry.status] = None
@@ -234,6 +233,19 @@ def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
     # A loss does not say which goods are missing, so assume that those on hold are still here.
     if context.rule.held and context.action.disposition != "unknown":
         context.moves.report(loose, context.organization, context.at_ms, -1)
+
+
+def _is_full(context: EventContext, item: str) -> bool:
+    """Returns True if a container that the event decommissions has contents, which then go on hold.
+    Unless the event gives a reason, such as theft, it first waits for a late unpacking."""
+    action = context.action
+    if not context.known(item).contains or is_empty(context.container(item)):
+        return False
+    terms = terms_of(action.step, action.disposition, action.conditions)
+    reasons = {term for term, verdict in terms if verdict == "hold"}
+    if action.may_wait and reasons <= {"decommissioning", "inactive"}:
+        raise Rejected("supply.not_empty")
+    return True
 
 
 def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:

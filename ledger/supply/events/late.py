@@ -22,10 +22,12 @@ from ledger.schema.goods import (
     RemarkEntry,
     SettledEntry,
 )
+from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
+from ledger.supply.events.handovers import goods_at
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     ITEM_COST,
@@ -41,10 +43,11 @@ from ledger.supply.events.relocating import (
 )
 from ledger.supply.events.settling import course_of, settle_missing
 from ledger.supply.events.steps import RETURNED, is_export
-from ledger.supply.naming import names_in
+from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import may_hold
+from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
 
 _RECEIPTS: Final = ("receive", "accept")
@@ -61,6 +64,8 @@ class Late:
         self._taken: dict[str, RemarkEntry] = {}
         self._effect = context.rule.effect
         self._member = context.organization
+        is_use = context.rule.who == "dispenser" or self._effect == "transform"
+        self._hands_over = is_use or is_export(context.action)
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
 
     def arrange(self) -> None:
@@ -91,6 +96,20 @@ class Late:
             for item in filter(self._is_late, dict.fromkeys(context.named())):
                 if self._had(item):
                     self._pass_over(item)
+
+    def add_absent(self) -> None:
+        """Has recalls list what the event sold or used inside containers, if later events have
+        already taken it out of them."""
+        context, at_ms = self._context, self._context.at_ms
+        for item in context.named() if self._hands_over else ():
+            entry = context.state.read(ITEM.key(item), ITEM)
+            if entry is None or not entry.contains or item in context.skipped:
+                continue
+            inside = context.container(item)
+            if entry.status != "undone" and max(entry.dated_ms, inside.ahead_ms) > at_ms:
+                known = {entry.lot, *(each.item_class for each in inside.contents)}
+                then = goods_at(context, item, at_ms)
+                context.passed_goods.add(tuple([it for it in then if it.item_class not in known]))
 
     def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
         later = self._later(item)
@@ -226,7 +245,10 @@ class Late:
                 raise overtaken()  # Only the member's word shows that it ever had this container.
         is_reused = any(it.is_filling or it in self._timeline.emptyings(parent) for it in later)
         is_reused = is_reused or any(it.effect == "unpack" for it in later)
-        if is_reused and not is_listed:
+        # Its contents may also have become used, or have been taken out for a return.
+        entry = context.known(parent)
+        is_opened = entry.status != "active" and self._timeline.openings(parent, 0)
+        if (is_reused or is_opened or entry.uses) and not is_listed:
             self._empty(parent)
         else:
             if not is_listed:
@@ -248,7 +270,7 @@ class Late:
             self._touch(item)
             if not self._later(item):
                 self._take_back(item)
-        empty_late(context, parent)
+        empty_late(context, parent, Filling(context.at_ms, self._member, None))
         context.skipped[parent] = None
         context.write(parent, context.known(parent))
         self._remark(parent, RemarkEntry("emptied"))
@@ -330,6 +352,10 @@ class Late:
         is_return = self._effect == "receive" and context.action.disposition == RETURNED
         if is_return:  # Goods cannot come back twice at the same moment.
             return not (move.is_return and move.at_ms == context.at_ms)
+        if self._effect == "pack" and item == self._parent and not containers:
+            # A tote that was sold or used may have come back empty.
+            is_tote = not context.known(item).lot and move.status != "destroyed"
+            return move.status == "active" or (is_tote and move.at_ms < context.at_ms)
         return move.status in context.rule.before
 
     def _origin(self, item: str) -> Move | None:
@@ -369,9 +395,26 @@ class Late:
             return self._effect in _RECEIPTS
         if self._effect == "use":
             return later[-1].status != "active"
-        if self._context.rule.status == "dispensed":
-            return first.is_return or first.status == "administered"
-        return self._effect == "void" or (first.is_return and is_export(action))
+        if self._effect == "void" or first.is_filling:
+            return self._effect == "void" or self._may_come_back(item)
+        is_dispensing = self._context.rule.status == "dispensed"
+        is_back = first.is_return and (is_dispensing or is_export(action))
+        return is_back or (is_dispensing and first.status == "administered")
+
+    def _may_come_back(self, item: str) -> bool:
+        """Returns True if the event can end the contents of a tote that was refilled later. If it
+        would hand over an empty tote, that filling more likely came first, and a clock is wrong."""
+        context = self._context
+        if context.known(item).lot or context.rule.status == "destroyed":
+            return False
+        goods = Tally(goods_at(context, item, context.at_ms))
+        if not (context.ships_held if self._effect == "ship" else context.rule.held):
+            for lot in goods.classes():
+                context.check_class(lot, "items")
+            for each in self._timeline.contents(item, context.at_ms) or ():
+                if not self._timeline.after(each, context.at_ms):
+                    context.check_free(each, replace(context.known(each), uses=0))
+        return bool(goods) != (context.rule.status == "decommissioned")
 
     def _bridge_gap(self, item: str, later: list[Move]) -> None:
         """Handles an event that an item's `later` moves cannot follow. A shipping may begin a round
@@ -433,23 +476,45 @@ class Late:
         """Notes the event, or with a `sign` of -1 its reversal, for an item that stays put."""
         context, entry = self._context, self._context.known(item)
         context.passed.append(item)
-        if context.rule.status == "dispensed":  # A returned pack counts as used.
+        later = self._timeline.after(item, context.at_ms)
+        refills = [it for it in later[:1] if it.is_filling]
+        if self._hands_over:
+            context.passed_goods.add(goods_at(context, item, context.at_ms))
+            is_close = any(it.at_ms <= context.at_ms + FUTURE_MS for it in refills)
+            if is_close and self._effect != "transform":
+                # The filling may have come first, and a wrong clock must not hide a patient.
+                context.passed_goods.count(ANY_GOODS)
+        if context.rule.status == "dispensed" and not refills:  # A returned pack counts as used.
             entry = replace(entry, uses=max(entry.uses + sign, 0))
         context.write(item, entry)
 
     def _take_back(self, item: str) -> None:
         context, found = self._context, custody(self._context, item)
-        self._spare_seen(item)
-        if found.custodian != self._member and self._timeline.is_observed(item, context.at_ms):
-            raise overtaken()
+        self.check_unseen(item)
         source = place_of(context, item)
         if bit := quarantine_left(context, item, self._member):
             place_hold(context.state, item, bit)
         if source.packed is not None:
             pick(context, source.packed.container, [item])
         relocate(context, item, source._replace(packed=None), Place(self._member))
-        context.write(item, context.known(item))
+        # The item did not go to a ward with its containers, so it is not used.
+        entry, (_, around) = context.known(item), self._timeline.locate(item, context.at_ms)
+        trips = sum(
+            [
+                self._timeline.returns_after(it, context.at_ms)
+                for it in dict.fromkeys((*around, *found.containers))
+            ]
+        )
+        context.write(item, replace(entry, uses=max(entry.uses - trips, 0)))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
+
+    def check_unseen(self, item: str) -> None:
+        """Rejects taking back an item that another member has scanned or observed."""
+        context = self._context
+        self._spare_seen(item)
+        is_away = custody(context, item).custodian != self._member
+        if is_away and self._timeline.is_observed(item, context.at_ms):
+            raise overtaken()
 
     def _spare_seen(self, item: str) -> None:
         """Rejects taking back a pack that another member has seen. A container leaves behind

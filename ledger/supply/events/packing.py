@@ -46,12 +46,10 @@ def pack(context: EventContext) -> bool:
     context.each(context.action.items, "items", packer.add)
     packer.add_amounts(context.amounts(check_held=False))
     packer.close()
-    if context.action.items and not context.action.declares_error:
-        PACKED_ITEMS.put(
-            context.state,
-            context.number,
-            entry=PackedItemsEntry(tuple(names_in(context.action.items))),
-        )
+    has_long_history = bool(context.known(parent_of(context)).history.pages)
+    if (context.action.items or has_long_history) and not context.action.declares_error:
+        listed = PackedItemsEntry(tuple(names_in(context.action.items)), packer.had_none)
+        PACKED_ITEMS.put(context.state, context.number, entry=listed)
     return packer.is_new
 
 
@@ -143,6 +141,8 @@ class Packer:
             self._entry = context.in_hand(parent)
         self.is_new = not self._entry.contains
         self._container = context.container(parent)
+        is_latest = max(self._entry.dated_ms, self._container.ahead_ms) <= context.at_ms
+        self.had_none = is_latest and not self._container.children
         self._packed = Packed(parent, self._container.generation, self._entry.exposure_ms)
         self._tally = Tally(self._container.contents)
         self._children = self._container.children
@@ -172,6 +172,8 @@ class Packer:
             inner = context.container(item)
             levels += inner.levels
             self._held += inner.held
+            if inner.ahead_ms > self._container.ahead_ms:
+                self._container = replace(self._container, ahead_ms=inner.ahead_ms)
         context.tally(item, entry, self._tally)
         if entry.holds:
             self._held += 1
@@ -263,7 +265,7 @@ class Unpacker:
             packed=None,
             holds=entry.holds | parent.holds,
             exposure_ms=exposure_ms,
-            uses=parent.uses,
+            uses=max(entry.uses, parent.uses),
         )
         context.write(item, freed)
         if parent.holds & HELD_EXCURSION:

@@ -52,7 +52,7 @@ def pick(
             status=each.status,
             holds=each.holds,
             exposure_ms=each.exposure_ms,
-            uses=each.outer.uses,
+            uses=max(each.entry.uses, each.outer.uses),
         )
         if is_implied:
             was = ImpliedEntry(each.entry.packed, each.exposure_ms - each.entry.exposure_ms)
@@ -123,6 +123,7 @@ def count_inside(
             contents=left.contents(),
             blocked=left_blocked.contents(),
             opened=context.number if sign < 0 else container.opened,
+            ahead_ms=max(container.ahead_ms, context.at_ms if sign < 0 else 0),
         )
         CONTAINER.put(context.state, name, entry=counted)
         if context.known(name).holds:

@@ -70,7 +70,7 @@ def lots_in(context: EventContext, item: str, levels: int = NESTED_LEVELS_MAX) -
         lots.append(key[len(prefix) :].decode())
     inside = context.timeline.contents(item, context.at_ms)
     if inside is None:
-        return [*lots, *Tally(context.container(item).contents).amounts]
+        inside = context.timeline.packed_before(item, context.at_ms)
     for inner in inside:
         lots += lots_in(context, inner, levels - 1)
     return lots

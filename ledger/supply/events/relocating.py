@@ -10,12 +10,10 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
-    EXPORT,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     ITEM,
     Content,
-    DispensingEntry,
     Packed,
 )
 from ledger.schema.stock import CORRECTED, CorrectedEntry
@@ -31,6 +29,7 @@ from ledger.supply.quality.cold_chain import worst_of
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import HANDED_OVER, Move
 
 LOT_COST: Final = 16
 """The work of moving one lot (`ledger.supply.events.metering`)."""
@@ -39,13 +38,13 @@ ITEM_COST: Final = 16
 
 
 class Place(NamedTuple):
-    """Where an item is. `export` is the number of the event that sold it to an outsider."""
+    """Where an item is. `ending` is the move that sold it to an outsider or used it."""
 
     custodian: str
     shipment: int | None = None
     status: Status = "active"
     packed: Packed | None = None
-    export: int | None = None
+    ending: Move | None = None
 
 
 def overtaken() -> Rejected:
@@ -62,15 +61,20 @@ def holder_of(context: EventContext, found: Custody) -> str:
 
 def place_of(context: EventContext, item: str) -> Place:
     """Returns where an item is. Rejects the event if goods cannot be moved to or from there."""
-    found, export = custody(context, item), None
+    found = custody(context, item)
     context.touch_containers(found.containers)
-    if found.status not in {"active", "destroyed"}:
-        # Changing what went into a patient or a product could hide them from a recall.
-        last, _ = context.timeline.locate(found.outermost, context.now_ms)
-        if last is None or not last.status == found.status == "exported":
-            raise overtaken()
-        export = last.number
-    return Place(found.custodian, found.shipment, found.status, found.entry.packed, export)
+    ending = ending_of(context, found.outermost, found.status, context.now_ms)
+    return Place(found.custodian, found.shipment, found.status, found.entry.packed, ending)
+
+
+def ending_of(context: EventContext, item: str, status: Status, at_ms: int) -> Move | None:
+    """Returns the move that had sold or used an item with `status` by `at_ms`, if it has one."""
+    if status not in HANDED_OVER:
+        return None
+    ending, _ = context.timeline.locate(item, at_ms)
+    if ending is None or ending.status != status:
+        raise overtaken()  # A recall could not find out who got the goods.
+    return ending
 
 
 def packed_in(context: EventContext, container: str) -> Packed:
@@ -140,10 +144,10 @@ def relocate(
             count_blocked(context.state, source.custodian, goods.blocked, 1)
             count_blocked(context.state, source.custodian, goods.contents(), -1)
     _count(context, source, goods, -1)
+    _count(context, target, goods, 1)
     context.moves.carry(goods, _location(context, source), _location(context, target))
     if settles:
         context.settle()
-    _count(context, target, goods, 1)
     entry = replace(entry, custodian=target.custodian, shipment=target.shipment)
     entry = replace(
         entry, packed=target.packed, status="active" if target.packed else target.status
@@ -185,6 +189,15 @@ def repack(context: EventContext, item: str, member: str, lot: str, count: int) 
     _count(context, place, goods, sign, items=0)
     context.moves.pack(goods, member, sign)
     context.moves.carry(context.goods(lot, count), member, _location(context, place))
+
+
+def leave_at(context: EventContext, place: Place, member: str, lot: str, count: int) -> None:
+    """Moves `count` millionths of a lot from a member's unpacked stock to what a container left at
+    `place`, such as a ward, or back if `count` is negative."""
+    goods, sign = context.goods(lot, abs(count)), 1 if count > 0 else -1
+    _count(context, Place(member), goods, -sign)
+    _count(context, place, goods, sign)
+    context.moves.move_loose(goods, *(member, _location(context, place))[::sign])
 
 
 def _raise_bounds(context: EventContext, item: str) -> None:
@@ -242,21 +255,16 @@ def changed_contents(
 
 
 def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: int = 1) -> None:
-    """Adds `goods` to the shipment or export at `place`, or subtracts them if `sign` is -1."""
+    """Adds `goods` to the shipment or ending at `place`, or subtracts them if `sign` is -1."""
     state, moved = context.state, goods.contents()
     changed = partial(changed_contents, context, sign=sign)
     # Goods that the event's own member has sent away are no longer part of its stock.
-    if place.custodian != context.organization or not (place.shipment or place.export):
+    if place.custodian != context.organization or not (place.shipment or place.ending):
         context.corrected.setdefault(place.custodian, Tally()).add(moved, sign)
     if place.shipment is not None:
         it = read_shipment(state, place.shipment)
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
         write_shipment(state, place.shipment, replace(it, items=it.items + sign * items))
-    if place.export is not None:
-        for each in moved:
-            key = each.item_class, place.custodian, place.export
-            sold = EXPORT.get(state, *key) or DispensingEntry(0, None)
-            left = changed((Content(each.item_class, sold.pieces, sold.amount),), (each,))
-            entry = DispensingEntry(left[0].pieces, left[0].amount) if left else None
-            EXPORT.put(state, *key, entry=entry)
+    if place.ending is not None:
+        context.hand_over(place.ending, moved, sign)

@@ -4,36 +4,30 @@
 reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
-from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EMPTIED, ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
+from ledger.schema.goods import ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import Filling
 from ledger.supply.custody import item_of
-from ledger.supply.dispensings import add_late_contents
-from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.picking import custody, is_untouched
 from ledger.supply.events.relocating import (
-    ITEM_COST,
     Place,
     holder_of,
     move_to,
-    overtaken,
     packed_in,
     place_in,
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ended, loose_at
+from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, Move
 
 
 class Course(NamedTuple):
@@ -71,7 +65,7 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
     """Returns True if the item's present place agrees with `move`. Such a move stands even after a
     gap, so that no one can take goods from a member by backdating an event."""
     found = custody(context, item)
-    if move.is_guess:
+    if move.is_guess or move.status == "destroyed" != found.status:
         return False
     if found.containers and move.effect != "ship":
         around, _ = context.timeline.locate(found.containers[0], move.at_ms)
@@ -83,77 +77,37 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
 
 def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
-    context.timeline.refresh()
-    refills = dict(_overtaking_refills(context))
-    for container, generation in refills.items():
-        _restock(context, container, generation)
     for item in context.unsettled:
-        if was := _settle(context, item):
-            SETTLED.put(context.state, context.number, item, entry=was)
+        if was := settle_item(context, item):
+            known = SETTLED.get(context.state, context.number, item)
+            SETTLED.put(
+                context.state,
+                context.number,
+                item,
+                entry=known if known and known.rearranged else was,
+            )
             context.is_late = True
         if packed := context.known(item).packed:
             later = context.timeline.after(item, context.at_ms)
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
-    if context.borrowed and context.rule.effect == "pack" and not context.action.declares_error:
-        add_late_contents(context, context.borrowed)
-    for container in refills:
-        was = SettledEntry(container, context.organization, None, None, restocked=True)
-        SETTLED.put(context.state, context.number, container, entry=was)
-        context.is_late = True
+    if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
+        _note_packed(context)
 
 
-def _overtaking_refills(context: EventContext) -> Iterator[tuple[str, int]]:
-    """Yields each container that the event returns, and that a later refill took to have come back
-    empty, with the generation that the refill ended."""
-    action, timeline = context.action, context.timeline
-    is_return = context.rule.effect == "receive" and action.disposition == RETURNED
-    if not is_return or not action.binding or action.declares_error or action.vouched:
-        return
-    for item in context.unsettled:
-        for refill in timeline.emptyings(item):
-            if _follows_return(context, item, refill) and (
-                left := timeline.left_behind(item, refill)
-            ):
-                yield item, left[0]
-
-
-def _follows_return(context: EventContext, container: str, refill: Move) -> bool:
-    """Returns True if the event has brought `container` back in time for `refill`."""
-    last, _ = context.timeline.locate(container, refill.at_ms - 1)
-    is_own = refill.is_filling and refill.member == context.organization
-    if not is_own or refill.at_ms <= context.at_ms or last is None or last.status != "active":
-        return False
-    if context.now_ms > refill.recorded_ms + LATE_MS:
-        raise overtaken()
-    return True
-
-
-def _restock(context: EventContext, container: str, generation: int) -> None:
-    """Brings back the sold goods that a refill took to have stayed with the customer."""
-    state, member, timeline = context.state, context.organization, context.timeline
-    emptied = EMPTIED.get(state, container, generation)
-    items = timeline.contents(container, context.at_ms)
-    # Dispensed goods count as used, so they cannot join a container that may have been shipped.
-    if emptied is None or emptied.status != "exported" or items is None:
-        raise overtaken()
-    assert state.meter is not None, "only events move goods"
-    state.meter.spend(ITEM_COST * (len(items) + LOOK_BACK_MAX))
-    EMPTIED.put(state, container, generation, entry=replace(emptied, is_refuted=True))
-    timeline.refresh()
-    for item in items:
-        entry, later = context.known(item), timeline.after(item, context.at_ms)
-        is_sold = (entry.custodian, entry.status) == (member, "exported")
-        if is_sold and not any(each.is_applied for each in later):
-            relocate(context, item, Place(member, status="exported"), Place(member))
-            context.unsettled[item] = None
-    sold = ended(member, "exported")
-    for lot, count in Tally(emptied.loose).amounts.items():
-        if emptied.holds or loose_at(state, lot, sold) < count:
-            raise overtaken()
-        context.moves.move_loose(context.goods(lot, count), sold, member)
-        context.settle()
-        fillings.change(context, container, lot, Filling(context.at_ms, member, count))
+def _note_packed(context: EventContext) -> None:
+    """Makes sure that recalls find who got the goods of a late packing with their container."""
+    parent, amounts = context.action.parent or "", Tally()
+    for each in context.action.quantities:
+        if each.item_class not in context.unmatched:
+            amounts.add_amount(each.item_class, each.amount)
+    add_contents(context, parent, context.at_ms, names_in(context.action.items), amounts)
+    times = [
+        max(context.known(it).dated_ms, context.container(it).ahead_ms) for it in context.passed
+    ]
+    for name in (parent, *custody(context, parent).containers) if times else ():
+        inside = context.container(name)
+        context.save_container(name, replace(inside, ahead_ms=max(inside.ahead_ms, *times)))
 
 
 def settle_missing(context: EventContext) -> None:
@@ -167,7 +121,7 @@ def settle_missing(context: EventContext) -> None:
         if entry is not None and entry.shipment is None and entry.custodian != context.organization:
             course = course_of(context, item)
             if course is not None and course.end != course.start:
-                _settle(context, item)
+                settle_item(context, item)
                 found, goods = custody(context, item), Tally()
                 if found.shipment is not None and found.custodian == entry.custodian:
                     # The sender keeps custody of a shipment, but its stock has lost the goods.
@@ -175,15 +129,42 @@ def settle_missing(context: EventContext) -> None:
                     context.corrected.setdefault(found.custodian, Tally()).add(goods.contents(), -1)
 
 
-def _settle(context: EventContext, item: str) -> SettledEntry | None:
+def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     """Moves an item to the end of its course. Returns where it was, or None if it stays."""
     found, later = custody(context, item), context.timeline.after(item, context.at_ms)
     is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
-    target = None if is_closed or found.entry.status != "active" else _destination(context, item)
-    if target is None:
+    is_ended = found.entry.status != "active"
+    assumed = _left_behind(context, item) if is_ended else None
+    target = None if is_closed or (is_ended and not assumed) else _destination(context, item)
+    if target is None or target == assumed:
         return None
-    move_to(context, item, target, shipment=None if found.containers else found.shipment)
-    return SettledEntry(item, found.custodian, found.shipment, found.entry.packed)
+    if assumed:
+        relocate(context, item, assumed, target)
+    else:
+        move_to(context, item, target, shipment=None if found.containers else found.shipment)
+    if context.rule.effect == "pack" and found.containers[:1] == (context.borrowed,):
+        # The item may have left before the container's trip to a ward (`refills.pass_on_uses`).
+        ITEM.put(context.state, item, entry=replace(context.known(item), uses=found.entry.uses))
+    return SettledEntry(item, found.custodian, found.shipment, found.entry.packed, is_ended)
+
+
+def _left_behind(context: EventContext, item: str) -> Place | None:
+    """Returns where a tote that came back empty was assumed to have left an item, if it was."""
+    entry, before = context.known(item), context.timeline_before
+    if entry.history.events[-1] == context.number and item not in context.passed:
+        return None  # The event itself has ended the item.
+    start, later = before.since_applied(item)
+    for move in (start, *later) if start is not None and start.status == "active" else ():
+        last, around = before.follow(move, context.now_ms)
+        is_left = move.container is not None and not around
+        if is_left and last and (last.member, last.status) == (entry.custodian, entry.status):
+            return _place_after(last)
+    return None
+
+
+def _place_after(ending: Move) -> Place:
+    is_listed = ending.status in HANDED_OVER
+    return Place(ending.member, status=ending.status, ending=ending if is_listed else None)
 
 
 def _destination(context: EventContext, item: str) -> Place | None:
@@ -197,10 +178,13 @@ def _destination(context: EventContext, item: str) -> Place | None:
         # Unpacking would make a used pack look new.
         stays = found.containers[:1] == (name,) or found.entry.uses
         return None if stays else place_in(context, packed_in(context, name))
-    if last is None or last.status != "active":
+    if last is None:
         return None
-    if course.end.container and (left := context.timeline.left_behind(course.end.container, last)):
-        return Place(last.member, status=left[1].status)
+    if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
+        ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
+    if last.status != "active":
+        is_overdue = last.status == "destroyed" and not last.is_applied
+        return _place_after(last) if course.end.container or is_overdue else None
     return _loose_destination(context, item, course, last)
 
 
@@ -209,8 +193,6 @@ def _loose_destination(
 ) -> Place | None:
     """Returns the destination of an item that the move `last` leaves in no container."""
     found = custody(context, item)
-    if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
-        ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     receipts = context.container(item).receipts if last.effect == "ship" else ()
     has_arrived = any(it.member == last.holder and it.at_ms > last.at_ms for it in receipts)
     # A container was assumed to come back with its last pack, but had more, or had not left yet.
@@ -224,7 +206,7 @@ def _loose_destination(
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
         return None if is_there else place_underway(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
-    return None if is_there else Place(last.holder)
+    return None if is_there and found.status == "active" else Place(last.holder)
 
 
 def _is_misdated(context: EventContext, move: Move) -> bool:
@@ -249,7 +231,7 @@ def unsettle(context: EventContext, number: int) -> None:
     """Moves back what `settle` moved after event `number`, which is about to be reversed. An item
     stays if it, or a container that it is or was in, has had another event since."""
     for _, was in list(context.state.scan(SETTLED.prefix_for(number), SETTLED)):
-        if was.restocked:
+        if was.rearranged:
             raise Rejected("supply.not_undoable", "event")
         involved = [was.item, *custody(context, was.item).containers]
         if was.packed is not None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     EVENT,
     ITEM,
@@ -22,6 +23,7 @@ from ledger.schema.goods import (
     LinksEntry,
     NumberEntry,
 )
+from ledger.schema.supply_fields import EVENT_LOTS_MAX
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.commissioning import class_of, make, uncommission
 from ledger.supply.events.event_context import EventContext
@@ -57,6 +59,26 @@ def transform(context: EventContext) -> None:
     _link(context, used, made, 1)
     if context.onsets.recalled:
         _extend_recalls(context, list(context.onsets.recalled), made)
+    if any(context.known(each).contains for each in names_in(action.items)):
+        if action.transformation is not None:
+            made = [shared_lot(context.organization, action.transformation)]
+        lots = tuple(dict.fromkeys(made))
+        if len(lots) <= EVENT_LOTS_MAX:
+            RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry((), lots))
+        add_inputs(context, context.number, context.passed_goods.classes())
+
+
+def add_inputs(context: EventContext, number: int, lots: list[str]) -> None:
+    """Links `lots` to the outputs of the transformation `number`, and extends their recalls,
+    because they were in a container that it consumed."""
+    if not lots:
+        return
+    if (links := RECORDED_LINKS.get(context.state, number)) is None or ANY_GOODS in lots:
+        raise Rejected("supply.overtaken", "event_time_ms")
+    link(context.state, lots, links.made)
+    link(context.state, [lot + SOME_PACKS for lot in lots if is_class(lot)], links.made)
+    packs = filter(is_pack, names_in(context.action.items))
+    recall_outputs(context.request, [*lots, *packs], links.made)
 
 
 def reverse_transformation(context: EventContext) -> None:

@@ -21,11 +21,11 @@ from ledger.schema.goods import (
     ProductLabel,
     Vouch,
 )
-from ledger.schema.stock import FILLINGS, PackedChange
+from ledger.schema.stock import FILLINGS, FILLINGS_MAX, Filling, FillingsEntry, PackedChange
 from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, lot_of, product_of
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
 from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import is_under
@@ -140,18 +140,20 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
     """Empties a container to which `member` gave a final `status`, when it or an item in it comes
     back. The contents keep that status, so that only goods that the event lists come back."""
     entry, container = context.known(item), context.container(item)
-    if not container.children and not container.loose:
+    if is_empty(container):
         return
     context.touch_containers((item,))
     emptied = EmptiedEntry(
         member, entry.holds, entry.exposure_ms, container.cleared_ms, context.number, status
     )
-    EMPTIED.put(
-        context.state, item, container.generation, entry=replace(emptied, loose=container.loose)
-    )
+    EMPTIED.put(context.state, item, container.generation, entry=emptied)
     for lot, count in Tally(container.loose).amounts.items():
-        FILLINGS.put(context.state, item, lot, entry=None)
-        note_change(context.state, item, context.number, lot, PackedChange(context.at_ms, -count))
+        lines = (FILLINGS.get(context.state, item, lot) or FillingsEntry(())).lines
+        ending, _ = context.timeline.locate(item, context.now_ms)
+        at_ms = max([(ending or context).at_ms, *(it.at_ms for it in lines)])
+        lines = (*lines[1 - FILLINGS_MAX :], Filling(at_ms, member, None, -count, status))
+        FILLINGS.put(context.state, item, lot, entry=FillingsEntry(lines))
+        note_change(context.state, item, context.number, lot, PackedChange(at_ms + 1, -count))
     context.moves.pack(Tally(container.loose), ended(member, status), -1)
     context.save_container(item, container.emptied())
     context.write(item, entry)

@@ -203,14 +203,14 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
         _apply_to_amounts(context, lots, holds=holds)
     # An exported item keeps its hold, because it can come back.
     status = "exported" if is_export(context.action) else "active"
-    passed = dict.fromkeys(context.passed if context.rule.who == "dispenser" else ())
+    passed = dict.fromkeys(context.passed if context.rule.effect in {"finish", "use"} else ())
     transforms = context.rule.effect == "transform"
     for item in names_in(context.action.outputs) if transforms else context.named():
         found = custody_of(context.state, item)
         if found is None or found.status != status:
             continue
         if item in passed:
-            continue  # The pack has been returned since this dispensing.
+            continue  # The item has come back since this event.
         is_held = bool(found.entry.holds & bit)
         if is_held == holds or not may_hold(context.state, found.outer, context.organization):
             continue

@@ -13,6 +13,7 @@ from ledger.ids import organization_owner
 from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
+    EMPTIED,
     EVENT_NUMBER,
     ITEM,
     LOT,
@@ -40,6 +41,7 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
+from ledger.supply.timeline import Timeline, time_of
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
@@ -222,17 +224,71 @@ def _rows(
 
 def _pack_events(state: StateReader, index: Index, pack: str, member: str) -> Iterator[int]:
     """Yields the numbers of a member's indexed events that name a pack or a container around it."""
-    view, name, lot = decoded(state), pack, _lot_of_pack(state, pack)
+    view, lot = decoded(state), _lot_of_pack(state, pack)
+    around, packings = _containers_of(state, pack)
+    stays = dict(_last_stays(state, pack, around, packings))
+    for name, numbers in around.items():
+        found = [number for number, _ in _rows(state, index, name, member)]
+        found += [it for it in numbers if lot and index.get(view, lot, member, it) is not None]
+        for number in found:
+            if number in stays.get(name, ()) or _was_in(state, pack, name, number, packings):
+                yield number
+
+
+def _last_stays(
+    state: StateReader, name: str, around: Mapping[str, tuple[int, ...]], packings: list[int]
+) -> Iterator[tuple[str, range]]:
+    """Yields an item and its last containers, each with the event numbers of its stay inside."""
+    view, first, last = decoded(state), 0, LAST
     for _ in range(NESTED_LEVELS_MAX + 1):
-        yield from (number for number, _ in _rows(state, index, name, member))
+        yield name, range(first, last)
         entry = ITEM.get(view, name)
-        if entry is None or lot is None:
+        if entry is None or (packed := entry.packed) is None:
             return
-        numbers = latest(view, name, entry.history, LAST)
-        yield from (each for each in numbers if index.get(view, lot, member, each) is not None)
-        if entry.packed is None:
-            return
-        name = entry.packed.container
+        shared = set(packings).intersection(around.get(name, ()), around.get(packed.container, ()))
+        name, first = packed.container, max([first, *shared])
+        if emptied := EMPTIED.get(view, name, packed.generation):
+            last = min(last, emptied.event)
+
+
+def _containers_of(state: StateReader, pack: str) -> tuple[dict[str, tuple[int, ...]], list[int]]:
+    """Returns the event numbers of a pack and of each container that may ever have been around it,
+    and the numbers of the events that packed any of them."""
+    view, level = decoded(state), [pack]
+    around, packings = dict[str, tuple[int, ...]](), list[int]()
+    for _ in range(NESTED_LEVELS_MAX + 1):
+        outer = []
+        for name in level:
+            entry = ITEM.get(view, name)
+            around[name] = latest(view, name, entry.history, LAST) if entry else ()
+            for number in around[name]:
+                it = event(state, number)
+                if it and it.action == "ADD" and it.parent is not None and it.parent != name:
+                    outer.append(it.parent)
+                    packings.append(number)
+        level = [each for each in dict.fromkeys(outer) if each not in around]
+    return around, packings
+
+
+def _was_in(
+    state: StateReader, pack: str, container: str, number: int, packings: list[int]
+) -> bool:
+    """Returns True if the ledger ever had a pack in `container` at the time of event `number`, or
+    cannot tell. A backdated unpacking therefore hides no patient."""
+    given = event(state, number)
+    assert given is not None, "an indexed event is missing from the state"
+    at_ms = time_of(given)
+    late = [
+        it for it in packings if it > number and (e := event(state, it)) and time_of(e) <= at_ms
+    ]
+    # If a clock was wrong, what counts is where the ledger had the pack when an event arrived.
+    views: list[tuple[int | None, int]] = [(None, at_ms), (number, at_ms), (number, LAST)]
+    views += [(it + 1, then_ms) for it in late for then_ms in (at_ms, LAST)]
+    for before, then_ms in views:
+        last, around = Timeline(decoded(state), before).locate(pack, then_ms)
+        if container in around or (last is None and before is not None):
+            return True
+    return False
 
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:

@@ -32,10 +32,10 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
+from ledger.supply.timeline import HANDED_OVER, LOOK_BACK_MAX, is_effective, time_of
 
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
@@ -299,19 +299,30 @@ class _Tracer:
         container, history = stay.container, history_of(self.state, stay.container)
         if history is not None and self._was_emptied(container, history):
             first, last = sorted((stay.start.number, stay.end.number))
-            for number, event in self._events(container, history, first, last):
-                is_unpacking = event.action == "DELETE" and event.parent == container
-                if is_unpacking and is_effective(event) and stay.covers(_moment(number, event)):
+            events = [(_moment(*it), it[1]) for it in self._events(container, history, first, last)]
+            is_away = False
+            for moment, event in sorted(events, key=lambda it: it[0]):
+                if not (is_effective(event) and stay.covers(moment)):
+                    continue
+                rule, is_parent = rule_of(event), event.parent == container
+                if is_parent and is_away and rule.effect == "pack" and moment != stay.start:
+                    return replace(stay, end=moment)  # The container came back empty.
+                if is_parent and event.action == "DELETE":
                     action = self.action_at(event.transaction, event.action_index)
                     if action is not None and not action.items and not action.quantities:
-                        stay = replace(stay, end=_moment(number, event), emptied=True)
+                        stay = replace(stay, end=moment, emptied=True)
+                if _remark(self.state, container, moment.number) not in {"unnamed", "retracted"}:
+                    is_away = is_export(event) or rule.status in HANDED_OVER
         return stay
 
     def _was_emptied(self, container: str, history: History) -> bool:
         entry = CONTAINER.get(decoded(self.state), container)
         numbers = latest(decoded(self.state), container, history, LOOK_BACK_MAX)
         remarks = (_remark(self.state, container, each) for each in numbers)
-        return entry is not None and (entry.generation > 0 or "emptied" in remarks)
+        return entry is not None and (
+            entry.generation > 0
+            or not {"emptied", "passed", "borrowed", "repeated"}.isdisjoint(remarks)
+        )
 
     def _events(
         self, subject: str, history: History, first: int, last: int

@@ -38,7 +38,7 @@ SIGHTINGS = ("storing {n}", "inspecting {n}", "storing {case}", "inspecting {cas
 HOLDS = ("inspecting {n} damaged", "inspecting {n} conformant")
 ENDINGS = (
     *("shipping {case} outside", "receiving {case} returned", "dispensing {case}"),
-    *("destroying {case}", "decommissioning {case}"),
+    *("destroying {case}", "decommissioning {case}", "compounding {case}"),
 )
 
 
@@ -59,6 +59,12 @@ class Bags:
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
         return self.bags[place] + sum(map(self.total, inside))
+
+    def _open_on(self, ward: str) -> None:
+        """Unpacks the cases on a ward, which throws them away."""
+        for case in [it for it, place in self.places.items() if place == ward]:
+            self.bags[ward] += self.bags.pop(case, 0)
+            self.places[case] = "used"
 
     def _count(self, who: str, count: int, lost: int) -> bool:
         if count != self.total(who) - lost or self.bags[who] < lost:
@@ -105,9 +111,19 @@ class Bags:
         named = [it for it in words if it in CONTAINERS]
         if step == "stock_taking":
             return self._count(who, count, lost=int("short" in words))
+        if step == "administering" and not self.bags[f"{who} ward"]:
+            self._open_on(f"{who} ward")
         if step == "decommissioning" and self.total(named[0]):
             return False
         parent = named.pop(0) if step.endswith("packing") else ""
+        is_refill = step == "packing" and self.places.get(parent) in {
+            f"{who} ward",
+            f"{who} outside",
+        }
+        if (
+            is_refill and self.bags[parent] and count <= self.bags[who]
+        ):  # The case has come back empty.
+            self.bags[self.places.pop(parent)] += self.bags.pop(parent, 0)
         if (parent and self.places.get(parent, who) != who) or words[-1] == who:
             return False
         if who == "W" and step in {"dispensing", "administering", "compounding", "retail_selling"}:

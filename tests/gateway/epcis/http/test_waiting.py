@@ -81,6 +81,20 @@ async def test_early_events_take_effect_and_count_once(market: Market) -> None:
     assert await market.patients(recall, ["Ann"]) == []
 
 
+async def test_refill_passes_the_late_dispensing_that_needs_it(market: Market) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    tote = names.sscc(1, B)
+    await market.b.captured(events.packing(B, tote, [ONE], AT_MS + 2))
+    assert (await give(market, "Bob", given(tote, after_ms=5))).status == 201
+    late = await give(market, "Ann", given(tote))
+    assert late.status == 202
+    await market.b.captured(events.packing(B, tote, [TWO], AT_MS + 4))
+    await market.retried()
+    assert await errors(market, late) == await published(market) == []
+    assert [market.item(it).packed is None for it in (ONE, TWO)] == [True, False]
+
+
 async def test_resent_event_is_published_once_if_nothing_arrives(market: Market) -> None:
     await make(market)
     first, again = [await give(market, "Ann", given(ONE)) for _ in range(2)]

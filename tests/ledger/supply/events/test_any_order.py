@@ -12,8 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.schema.goods import EVENT, SupplyCapture
+from ledger.schema.goods import DISPENSING, EVENT, EXPORT, SupplyCapture
+from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.recalled import indexed
 from ledger.supply.queries.trace import trace
 from tests.ledger.supply.harness import TAG, SupplyHarness, pack
 from tests.support.campaign import budget
@@ -33,18 +35,30 @@ class World:
         self._tote: dict[str, str] = {}
         self._seller: dict[str, str] = {}
         self._retired: set[str] = set()
+        self._on_ward: set[str] = set()
+        self._used: set[str] = set()
+        self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
+        """The lines in which each item went to a patient or an outside customer."""
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
-        steps = [self._ship, self._pack, self._empty, self._dispense, self._sell]
+        steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
         for _ in range(4 * length):
             item = random.choice("aabcKKLP")
             if len(self.lines) >= length:
                 break
             if item in self._seller:
-                self._take_return(item)
+                spare = [it for it in PACKS if self._holder.get(it) == self._seller[item]]
+                spare = [it for it in spare if it not in self._used | self._retired]
+                if spare and item in TOTES and random.random() < 0.5:
+                    self._pack(spare[0], item)
+                else:
+                    self._take_return(item)
             elif item in self._holder and not set(PACKS).isdisjoint(self._within(item)):
-                (step,) = random.choices(steps, (8, 3, 2, 2, 1))
-                (self._dispense if item in self._retired else step)(item)
+                (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3))
+                if item in self._used:  # Used goods cannot be shipped or packed.
+                    step = random.choice([self._dispense, self._empty])
+                if item not in self._retired:
+                    step(item)
 
     def _children(self, tote: str) -> list[str]:
         return [item for item, around in self._tote.items() if around == tote]
@@ -58,6 +72,8 @@ class World:
             self._report(self._tote.pop(item), "unpacking", item)
         if step:
             self.lines.append(f"{self._holder[item]} {step} {item} {rest}".strip())
+        for each in self._within(item) if step == "dispensing" or rest == "outside" else ():
+            self.given[each].add(len(self.lines) - 1)
 
     def _ship(self, item: str) -> None:
         receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
@@ -72,6 +88,11 @@ class World:
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
+        if self._seller.get(tote) == member and item in PACKS:  # The tote has come back empty.
+            self._retired.update(self._within(tote)[1:])
+            self._tote = {it: around for it, around in self._tote.items() if around != tote}
+            self._on_ward.discard(tote)
+            del self._seller[tote]
         is_sold = any(tote in self._within(each) for each in self._seller)
         is_at_hand = self._holder.get(tote, member) == member and not is_sold
         if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
@@ -79,29 +100,33 @@ class World:
             self._report(item, "")
             self._report(tote, "packing", item)
             self._tote[item] = tote
+            self._used.update(self._within(tote) if tote in self._used else ())
 
     def _empty(self, item: str) -> None:
         if item in TOTES:
             self._report(item, "unpacking")
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+            if self._random.random() < 0.3:
+                self._destroy(item, "decommissioning")
+
+    def _destroy(self, item: str, step: str = "destroying") -> None:
+        self._report(item, step)
+        self._retired.update(self._within(item))
 
     def _dispense(self, item: str) -> None:
-        if item in PACKS and self._holder[item] == "H":
-            self._report(item, "dispensing")
-            self._retired.add(item)
-            if self._random.random() < 0.5:
-                self._report(item, "receiving", "returned")
-            else:
-                del self._holder[item]
+        if self._holder[item] == "H":
+            self._sell(item, "dispensing", "")
+            self._on_ward.add(item)
 
-    def _sell(self, item: str) -> None:
-        self._report(item, "shipping", "outside")
+    def _sell(self, item: str, step: str = "shipping", rest: str = "outside") -> None:
+        self._report(item, step, rest)
         self._seller[item] = self._holder[item]
         for each in self._within(item):
             del self._holder[each]
 
     def _take_return(self, item: str) -> None:
         self._holder.update(dict.fromkeys(self._within(item), self._seller.pop(item)))
+        self._used.update(self._within(item) if item in self._on_ward else ())
         self._report(item, "receiving", "returned")
 
 
@@ -114,6 +139,7 @@ class Gateways:
         self._lines = lines
         self._start_ms = self._chain.timestamp_ms - len(lines)
         self._events = [self._event(index) for index in range(len(lines))]
+        self._tried: set[int] = set()
         self._waiting: list[int] = []
 
     def _event(self, index: int) -> SupplyCapture:
@@ -147,13 +173,21 @@ class Gateways:
             pass
 
     def _capture(self, index: int, *, may_wait: bool = True) -> bool:
-        if any(self._uses(it) & self._uses(index) for it in self._waiting if it < index):
+        if any(self._is_behind(index, it) for it in self._waiting if it < index):
             return False  # A gateway keeps its member's uses of an item in order.
         event = replace(self._events[index], may_wait=may_wait)
         result = self._chain.capture(MEMBERS[self._lines[index][0]], event)
+        self._tried.add(index)
         if result.ok:
             self._waiting.remove(index)
         return result.ok
+
+    def _is_behind(self, index: int, earlier: int) -> bool:
+        member, step, subject, *_ = self._lines[index].split()
+        shared = self._uses(index) & self._uses(earlier)
+        if step == "packing" and earlier in self._tried and " packing" not in self._lines[earlier]:
+            shared.discard((member, subject))
+        return bool(shared)
 
     def _uses(self, index: int) -> set[tuple[str, str]]:
         member, step, *words = self._lines[index].split()
@@ -169,16 +203,32 @@ class Gateways:
         events = [each.event for each in traced.legs[0].steps]
         moves = [it.event_time_ms - self._start_ms for it in events if it.action == "OBSERVE"]
         found = self._chain.custody(pack(name))
-        return (found.custodian, found.shipment, found.status, moves), found.containers[:1]
+        is_used = found.status == "active" and bool(found.outer.uses)
+        is_held = found.status == "active" and bool(found.holds)
+        place = found.custodian, found.shipment, found.status
+        return (*place, is_used, is_held, moves), found.containers[:1]
+
+    def recalled(self, name: str) -> set[int]:
+        """Returns the lines that a recall of a pack lists for their patients or customers."""
+        state = self._chain.state
+        return {
+            event.event_time_ms - self._start_ms
+            for index in (DISPENSING, EXPORT)
+            for member in MEMBERS.values()
+            for number, _ in indexed(state, index, pack(name), member)
+            if (event := items.event(state, number))
+        }
 
 
-def check(lines: list[str], order: list[int]) -> None:
+def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None = None) -> None:
     in_order, shuffled = Gateways(lines), Gateways(lines)
     in_order.deliver(sorted(order))
     shuffled.deliver(order)
     for name in PACKS:
         (expected, tote), (found, found_tote) = in_order.result(name), shuffled.result(name)
         assert found == expected, (name, lines, order)
+        assert shuffled.recalled(name) >= in_order.recalled(name), (name, lines, order)
+        assert not given or in_order.recalled(name) == given[name], (name, lines)
         # No event reports that a tote was thrown away, so a pack may still be listed in one.
         assert not tote or found_tote == tote, (name, lines, order)
 
@@ -187,11 +237,39 @@ def check(lines: list[str], order: list[int]) -> None:
 @given(seed=st.integers(0, 2**32), length=st.sampled_from((15, 25)))
 def test_generated_histories_in_any_order(seed: int, length: int) -> None:
     random = Random(seed)
-    lines = World(random, length).lines
-    check(lines, random.sample(range(len(lines)), len(lines)))
+    world = World(random, length)
+    check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
 HISTORIES = {
+    "a pack had left before its tote went to a ward": """
+        0 M packing K a, 6 M packing K b, 2 M unpacking K, 7 M packing K a, 1 M shipping K H,
+        5 H receiving K, 4 H dispensing K, 3 H receiving K returned""",
+    "a pack only seemed to stay with its tote's customer": """
+        4 M packing K c, 6 M unpacking K, 0 M packing K a, 5 M shipping c outside,
+        2 M receiving c returned, 1 M shipping K outside, 3 M packing K b""",
+    "a refilled tote is delivered before its sale arrives": """
+        0 M packing K a, 3 M shipping K outside, 4 M packing K b, 1 M shipping K H,
+        2 H receiving K""",
+    "a customer's return looks like a ward's": """
+        0 M packing K a, 1 M shipping K b H, 2 H receiving K b, 3 H dispensing K, 5 H packing K b,
+        6 H shipping K outside, 4 H receiving K returned""",
+    "a tote's second sale overtakes its first": """
+        0 M packing K b, 2 M shipping K outside, 3 M packing K c, 1 M shipping K outside""",
+    "a return is matched with the wrong sale": """
+        0 M packing K b, 2 M shipping K outside, 3 M packing K c, 4 M shipping K outside,
+        1 M receiving K returned""",
+    "a pack has moved on before the sale of its tote arrives": """
+        0 M packing L b c, 2 M shipping L W, 3 W receiving L, 4 W shipping L outside,
+        5 W receiving L returned, 6 W shipping L M, 7 M receiving b c, 1 M packing K c""",
+    "a tote is emptied before its place on a sold pallet arrives": """
+        0 M packing K b, 1 M packing P a, 6 M packing P K, 2 M shipping P outside,
+        3 M receiving P returned, 4 M unpacking P K, 5 M unpacking K""",
+    "a pack missed its tote's trip to a ward": """
+        0 M packing K a b, 5 M unpacking K a, 1 M shipping K H, 2 H receiving K, 3 H dispensing K,
+        4 H receiving K returned, 6 M shipping a W""",
+    "a destruction overtakes a return": """
+        0 M shipping a H, 2 H receiving a, 3 H shipping a M, 4 M receiving a, 1 M destroying a""",
     "a pack follows its tote by a detour": """
         0 M packing K a b, 7 M unpacking K b, 4 M shipping b H, 5 H receiving b, 1 M shipping K W,
         2 W receiving K, 6 H shipping b W, 3 W receiving b""",

@@ -17,7 +17,7 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.queries.recalled import dispensings
 from tests.ledger.harness import DictState
-from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
     RECALL,
     quarantine,
@@ -29,6 +29,7 @@ from tests.ledger.supply.quality_harness import (
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
 ITEMS = {**{it: pack(it) for it in "abcd"}, "case": "urn:case", "pallet": "urn:pallet"}
+DELIVERY = "M shipping case c 5 H, H receiving case c 5"
 Story = list[tuple[str, SupplyCapture]]
 
 
@@ -289,7 +290,6 @@ def test_a_correction_can_be_reversed_and_has_a_deadline(chain: SupplyHarness, t
         ("M shipping a P, M shipping case H, H receiving a", "supply.not_custodian"),
         ("M shipping c outside, M shipping c H, H receiving c", "supply.not_custodian"),
         ("W shipping c H, M shipping c H, H receiving c", "supply.not_custodian"),
-        ("M unpacking case a, M shipping case H, H dispensing case", "supply.overtaken"),
         ("M packing case pallet, M packing pallet case", "supply.overtaken"),
     ],
 )
@@ -496,6 +496,14 @@ def test_a_recall_finds_the_patient_of_a_kit_that_was_changed_since(chain: Suppl
     assert recipients(chain, lot("L2")) == 1
 
 
+def test_a_recall_finds_a_pack_whose_case_was_filled_on_its_pallet(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", pack("d"), lot="L2", event_time_ms=0).ok
+    text = "M packing pallet case, M packing case d, M shipping pallet H, H dispensing pallet"
+    late, filling, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (filling, late, *rest))
+    assert recipients(chain, pack("d")) == 1
+
+
 def recipients(chain: SupplyHarness, scope: str) -> int:
     """Recalls `scope`, and counts the hospital's patients and outside customers that it finds."""
     assert chain.submit("manufacturer-admin", recall(scope)) == OK
@@ -523,7 +531,9 @@ def test_a_member_can_hold_a_pack_that_was_taken_from_it(chain: SupplyHarness, l
 
 
 @pytest.mark.parametrize("late", ["M shipping case pallet outside", "M packing c case pallet"])
-def test_goods_that_are_counted_twice_fit_in_the_index(chain: SupplyHarness, late: str) -> None:
+def test_containers_that_were_nested_since_are_indexed_once(
+    chain: SupplyHarness, late: str
+) -> None:
     most, sold = quantities((lot("L2"), 10**15 - 1, -6, "")), "c" if " c " in late else "b"
     assert chain.commission("manufacturer", lot="L2", quantities=most, event_time_ms=0).ok
     before = "M packing case 1, M packing pallet a, M unpacking case b"
@@ -533,7 +543,7 @@ def test_goods_that_are_counted_twice_fit_in_the_index(chain: SupplyHarness, lat
     for each in ((who, replace(filling, quantities=most)), *story):
         assert chain.capture(*each) == OK
     amounts = [it.amount for _, it in EXPORT.scan(chain.state) if it.amount]
-    assert max(map(millionths, amounts)) == LOT_MILLIONTHS_MAX
+    assert max(map(millionths, amounts)) == LOT_MILLIONTHS_MAX - 1
 
 
 @pytest.mark.parametrize("step", ["receiving c", "shipping c H"])
@@ -591,14 +601,89 @@ def test_a_late_return_restocks_a_refilled_tote(chain: SupplyHarness, then: str)
     assert chain.declare(*late).code == "supply.not_undoable"
 
 
-def test_a_late_return_of_a_dispensed_tote_must_list_its_contents(chain: SupplyHarness) -> None:
-    returns = "H receiving case returned, H receiving a b 5 returned"
-    text = f"M shipping case c H, H dispensing case, {returns}, H packing case c"
-    *story, late, listed, refill = begin(chain, text)
-    assert all(chain.capture(*each).ok for each in (*story, refill))
-    assert chain.capture(*late).code == "supply.overtaken"
-    assert chain.capture(*listed) == OK
-    assert chain.custody(pack("a")).status == "active"
+@pytest.mark.parametrize(
+    "text",
+    [
+        "H packing case c 2, H dispensing case, H administering 6",
+        "H unpacking case a 2, H dispensing case, H administering 4",
+        "H unpacking case a 2, H shipping case outside, H packing case c 1",
+        "H dispensing case, H packing case c 1, H dispensing case, H administering 7",
+        "H dispensing case, H receiving case returned, H packing case c 1, H unpacking case",
+        "H unpacking case, H decommissioning case, H packing case c, H shipping a 6 P",
+    ],
+)
+def test_a_container_ends_the_same_in_every_order(chain: SupplyHarness, text: str) -> None:
+    shipping, receipt, *story = begin(chain, f"{DELIVERY}, {text}")
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    start, results = dict(chain.state.scan(b"")), []
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [
+                (who, it)
+                for who, it in waiting
+                if not chain.capture(who, replace(it, may_wait=True)).ok
+            ]
+        results.append(goods(chain)[:3])
+        assert (waiting, results[-1]) == ([], results[0]), [story.index(it) for it in order]
+
+
+@pytest.mark.parametrize("scope", [lot(), pack("a")])
+@pytest.mark.parametrize("lie", ["unpacking case a b 5", "unpacking case", "shipping a P"])
+@pytest.mark.parametrize("use", ["administering case", "dispensing case, H packing case c"])
+def test_backdating_hides_no_patient_and_can_be_disputed(
+    chain: SupplyHarness, use: str, lie: str, scope: str
+) -> None:
+    late, *rest = begin(chain, f"M {lie}, {DELIVERY}, H {use}")
+    assert all(chain.capture(*each).ok for each in (*rest, late))
+    found = alerts(chain.state, "hospital", chain.timestamp_ms, 9).alerts
+    assert [it.details for it in found if it.kind == "shipment.corrected"] == [("manufacturer",)]
+    assert chain.submit("hospital-admin", suspect_report(pack("a"))) == OK
+    assert chain.custody(pack("a")).holds
+    # A recall of one pack also lists the bags of its lot, which may include it.
+    assert recipients(chain, scope) == (1 if scope == lot() else 2)
+
+
+@pytest.mark.parametrize("scan", ["receiving a", "stocking a"])
+def test_a_backdated_sale_of_a_tote_takes_no_scanned_pack(chain: SupplyHarness, scan: str) -> None:
+    text = (
+        f"M shipping case outside, M packing case 1, M shipping case H, H receiving case, H {scan}"
+    )
+    late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in rest)
+    chain.capture(*late)
+    assert chain.custody(pack("a")).custodian == "hospital"
+
+
+@pytest.mark.parametrize("subject", [lot(), pack("a")])
+def test_a_refill_does_not_excuse_the_sale_of_held_goods(
+    chain: SupplyHarness, subject: str
+) -> None:
+    late, refill = begin(chain, "M shipping case outside, M packing case c")
+    assert chain.capture(*refill) == chain.submit("regulator-admin", quarantine(subject)) == OK
+    assert chain.capture(*late).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize("is_recalled_first", [False, True])
+def test_a_recall_reaches_what_was_made_of_a_case_that_is_packed_late(
+    chain: SupplyHarness, *, is_recalled_first: bool
+) -> None:
+    assert chain.commission("manufacturer", pack("d"), lot="L2", event_time_ms=0).ok
+    late, *rest = begin(chain, f"M packing case d, {DELIVERY}")
+    made = groups(["urn:infusion"])
+    mixing = chain.event("transformation", None, "commissioning", [ITEMS["case"]], outputs=made)
+    assert all(chain.capture(*each).ok for each in (*rest, ("hospital", mixing)))
+    assert is_recalled_first or chain.capture(*late).ok
+    assert chain.submit("manufacturer-admin", recall(lot("L2"), outcomes=True)) == OK
+    assert not is_recalled_first or chain.capture(*late).ok
+    assert chain.ship("hospital", "pharmacy", "urn:infusion").code == "supply.recalled"
+
+
+def test_a_tote_with_a_long_history_can_be_emptied_late(chain: SupplyHarness) -> None:
+    trips = "M unpacking case a b, M packing case a b, " * 33
+    *story, late, refill = begin(chain, f"{trips}M unpacking case, M packing case c")
+    assert all(chain.capture(*each).ok for each in (*story, refill, late))
+    assert [bool(chain.custody(pack(it)).containers) for it in "abc"] == [False, False, True]
 
 
 @pytest.mark.parametrize("theft", ["M shipping case P", "M packing case a", "M shipping a P"])

@@ -25,6 +25,7 @@ from tests.ledger.supply.bags import (
     CASES,
     CONTAINERS,
     COUNTS,
+    ENDINGS,
     HOLDS,
     LOOSE,
     MEMBERS,
@@ -70,7 +71,9 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
             event = chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
         elif step == "compounding":
             made = groups([f"urn:infusion:{index}"])
-            event = chain.event("transformation", None, "commissioning", outputs=made, **fields)
+            event = chain.event(
+                "transformation", None, "commissioning", named, outputs=made, **fields
+            )
         else:
             event = chain.event("object", "OBSERVE", step, named, **fields)
         story.append((MEMBERS[who], event))
@@ -131,6 +134,14 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
                 "P shipping 10 H, H receiving 10, H shipping 10 W"
             ),
             "6012345",
+        ),
+        ("H packing case 4, H packing case 6, H dispensing case", "120"),
+        (
+            (
+                "H dispensing 10, H receiving 10 returned, H packing case 10, H dispensing case, "
+                "H administering 1, H receiving 9 returned"
+            ),
+            "045231",
         ),
         ("H shipping 5 P, P receiving 1, P shipping 1 outside", "021"),
         (
@@ -386,6 +397,16 @@ def test_a_late_pallet_leaves_with_every_lot(chain: SupplyHarness, pallet: str) 
     assert len(shipment.shipped) == len(names)
 
 
+def test_a_lot_that_has_left_a_busy_pallet_is_not_overlooked(chain: SupplyHarness) -> None:
+    loading = "H packing case 4, H packing pallet case, " + "H storing pallet, " * 64
+    trip = "H shipping pallet P, H stock_taking 6, P shipping pallet H, H receiving pallet"
+    *story, out, count, back, receipt, last = begin(
+        chain, f"{loading}H receiving pallet, {trip}, H unpacking pallet case"
+    )
+    assert all(chain.capture(*each).ok for each in (*story, count, receipt, last, out, back))
+    assert usable(chain, "hospital") == 10 or "H" in uncertain(chain)
+
+
 def test_a_late_pallet_leaves_with_what_was_drawn_from_it(chain: SupplyHarness) -> None:
     text = "H packing case 6, H packing tote 4, H packing pallet case tote, H unpacking pallet tote"
     *packings, off, shipping, dose = begin(chain, f"{text}, H shipping pallet P, H dispensing 3")
@@ -497,7 +518,9 @@ def test_a_backdated_use_leaves_the_debt(chain: SupplyHarness, use: str) -> None
 
 
 @pytest.mark.parametrize("seed", range(12))
-@pytest.mark.parametrize("kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS], ids=len)
+@pytest.mark.parametrize(
+    "kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS, LOOSE + (CASES + ENDINGS) * 2], ids=len
+)
 def test_a_shuffled_history_gives_the_true_stock(
     chain: SupplyHarness, kinds: tuple[str, ...], seed: int
 ) -> None:

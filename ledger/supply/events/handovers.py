@@ -1,0 +1,85 @@
+"""Keeps recalls complete if a late event changes a container that was sold or used (ADR 0076).
+
+A *handover* is an event that gave a container to a patient or an outside customer, or consumed it.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from ledger.schema.goods import DISPENSING, EXPORT, Content, DispensingEntry
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
+from ledger.supply.dispensings import bounded
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.fillings import amounts_at
+from ledger.supply.events.transforming import add_inputs
+from ledger.supply.naming import ANY_GOODS
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import Move
+
+_ENTRY_COST: Final = 4
+"""The work of writing an index entry (`ledger.supply.events.metering`)."""
+
+
+def goods_at(
+    context: EventContext, item: str, at_ms: int, levels: int = NESTED_LEVELS_MAX
+) -> tuple[Content, ...]:
+    """Returns an item and what it contained at `at_ms`, by lot. If its history is too long to tell,
+    the result includes `ANY_GOODS`."""
+    entry, goods = context.known(item), Tally()
+    if entry.contains and levels:
+        goods, items = amounts_at(context, item, at_ms), context.timeline.contents(item, at_ms)
+        if items is None:
+            goods.count(ANY_GOODS)
+        for each in items or ():
+            goods.add(goods_at(context, each, at_ms, levels - 1))
+    if entry.lot:
+        goods.count(entry.lot)
+    return bounded(goods)
+
+
+def add_contents(
+    context: EventContext, container: str, at_ms: int, items: Iterable[str], amounts: Tally
+) -> None:
+    """Adds goods that went into `container` at `at_ms` to its handovers since then. Moving the
+    goods does not do that if the container has come back."""
+    timeline, names = context.timeline, list(items)
+    assert context.state.meter is not None, "only events pack goods"
+    for handover in timeline.handovers(container, at_ms, context.now_ms):
+        context.state.meter.spend(len(names))
+        given = context.enclosed[handover]
+        given.add(amounts.contents())
+        for item in names:
+            if all(it > handover or it.stays_in(container) for it in timeline.after(item, at_ms)):
+                given.add(goods_at(context, item, handover.at_ms))
+
+
+def update_indexes(context: EventContext) -> None:
+    """Saves the event's changes to handovers. A patient or a product stays listed for goods that
+    were taken out, so that backdating hides nothing from a recall."""
+    assert context.state.meter is not None, "only events move goods"
+    for handover in context.handed | context.enclosed:
+        change, least = context.handed[handover], context.enclosed[handover]
+        for counts, lowest in ((change.pieces, least.pieces), (change.amounts, least.amounts)):
+            for lot in lowest if handover.status == "exported" else counts | lowest:
+                counts[lot] = max(counts.get(lot, 0), lowest.get(lot, 0))
+        change.units |= least.units
+        lots = [it for it in change.classes() if change.pieces.get(it) or change.amounts.get(it)]
+        context.state.meter.spend(_ENTRY_COST * len(lots))
+        if handover.status == "consumed":
+            add_inputs(context, handover.number, lots)
+        else:
+            for lot in lots:
+                _update(context, handover, lot, change)
+
+
+def _update(context: EventContext, handover: Move, lot: str, change: Tally) -> None:
+    index = EXPORT if handover.status == "exported" else DISPENSING
+    key = context.state, lot, handover.member, handover.number
+    old = index.get(*key) or DispensingEntry(0, None)
+    pieces = max(old.pieces + change.pieces.get(lot, 0), 0)
+    amount = old.amount
+    if more := change.amounts.get(lot):
+        count = more + (millionths(amount) if amount else 0)
+        amount = amount_of(min(max(count, 0), LOT_MILLIONTHS_MAX), change.units[lot])
+    index.put(*key, entry=DispensingEntry(pieces, amount) if pieces or amount else None)

@@ -1,0 +1,123 @@
+"""Corrects what a tote left with a customer or a ward, after a late event (ADR 0076).
+
+A tote that is refilled after its sale or dispensing came back empty, unless a return lies in
+between. Any of these three events can arrive last, and change what the others mean.
+"""
+
+from itertools import pairwise
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
+from ledger.schema.stock import Filling
+from ledger.supply.events import fillings
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.handovers import add_contents
+from ledger.supply.events.late import Late
+from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
+from ledger.supply.events.settling import settle_item
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
+
+
+def rearrange(context: EventContext) -> None:
+    """Moves the old contents of totes whose refills the stored event has given another meaning."""
+    before = context.timeline_before
+    for tote in [it for it in context.unsettled if context.known(it).contains]:
+        was, now = before.refills(tote), context.timeline.refills(tote)
+        for refill, ending in was.items():
+            is_return = context.rule.effect == "receive" and not context.action.vouched
+            if is_return and ending not in now.values():
+                _bring_back(context, tote, ending, refill)
+        for refill, ending in now.items():
+            is_done = refill.number == context.number and _emptied_by(context, tote, refill)
+            if not is_done and ending not in was.values():
+                _leave_behind(context, tote, ending, refill)
+                # A return that seemed to come from the ward belongs to a later trip.
+                counted, real = (it.returns_after(tote, 0) for it in (before, context.timeline))
+                entry = context.known(tote)
+                ITEM.put(
+                    context.state,
+                    tote,
+                    entry=replace(entry, uses=max(entry.uses - counted + real, 0)),
+                )
+
+
+def pass_on_uses(context: EventContext) -> None:
+    """Marks what was unpacked from a container after its return from a ward as used, if the stored
+    event has revealed that."""
+    timeline = context.timeline
+    used = [(it, context.now_ms) for it in context.unsettled if context.known(it).uses]
+    for tote, since_ms in used:
+        moves = sorted((*timeline.after(tote, 0), *timeline.openings(tote, 0)))
+        trips = (it for it, back in pairwise(moves) if it.status == "dispensed" and back.is_return)
+        used_ms = min([since_ms, *(it.at_ms for it in trips)])
+        for move in [it for it in moves if it.effect == "unpack" and it.at_ms > used_ms]:
+            for item in timeline.contents(tote, move.at_ms - 1) or ():
+                entry = context.known(item)
+                if not (entry.uses or entry.packed) and entry.custodian == move.member:
+                    entry = replace(entry, uses=1, dated_ms=max(entry.dated_ms, move.at_ms))
+                    ITEM.put(context.state, item, entry=entry)
+                    used.append((item, move.at_ms))
+
+
+def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) -> list[str]:
+    """Returns the items that left in a tote. Notes that the event can no longer be reversed."""
+    items = context.timeline.contents(tote, ending.at_ms)
+    is_closed = context.now_ms > refill.recorded_ms + LATE_MS
+    if items is None or is_closed or ending.member != context.organization:
+        raise overtaken()
+    assert context.state.meter is not None, "only events move goods"
+    context.state.meter.spend(ITEM_COST * (len(items) + LOOK_BACK_MAX))
+    was = SettledEntry(tote, ending.member, None, None, rearranged=True)
+    SETTLED.put(context.state, context.number, tote, entry=was)
+    context.is_late = True
+    return items
+
+
+def _leave_behind(context: EventContext, tote: str, ending: Move, refill: Move) -> None:
+    """Moves the contents of a tote to where `ending` took them, because it came back empty."""
+    for item in _old_contents(context, tote, ending, refill):
+        if not context.timeline.after(item, ending.at_ms):
+            Late(context).check_unseen(item)
+        settle_item(context, item)
+    emptying = Filling(ending.at_ms, ending.member, None, status=ending.status)
+    fillings.empty_late(context, tote, emptying)
+    context.handed.pop(ending, None)  # Recalls already find what the tote left with.
+
+
+def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) -> None:
+    """Restocks the goods that were assumed to have stayed where `ending` took them."""
+    items, member = _old_contents(context, tote, ending, refill), ending.member
+    if ending.status in {"administered", "consumed"}:
+        raise overtaken()
+    for generation, emptied in _emptied_by(context, tote, refill):
+        if emptied.holds & ~context.known(tote).holds:
+            raise overtaken()  # The old contents would escape that hold.
+        EMPTIED.put(context.state, tote, generation, entry=replace(emptied, is_refuted=True))
+    if ending.status == "dispensed":
+        _mark_used(context, tote)
+    for item in items:
+        entry, later = context.known(item), context.timeline.after(item, context.at_ms)
+        is_gone = (entry.custodian, entry.status) == (member, ending.status)
+        if is_gone and not any(each.is_applied for each in later):
+            relocate(context, item, Place(member, status=ending.status), Place(member))
+            settle_item(context, item)
+    add_contents(context, tote, context.at_ms, items, Tally())
+    fillings.restock(context, tote, ending)
+
+
+def _emptied_by(context: EventContext, tote: str, refill: Move) -> list[tuple[int, EmptiedEntry]]:
+    """Returns the generation of contents that `refill` ended on arrival, if any, with its entry."""
+    generations = range(context.container(tote).generation)[-LOOK_BACK_MAX:]
+    found = ((each, EMPTIED.get(context.state, tote, each)) for each in generations)
+    return [(each, it) for each, it in found if it is not None and it.event == refill.number]
+
+
+def _mark_used(context: EventContext, item: str) -> None:
+    """Counts the use of an item that the event returns from a ward. Rejects the event if the item
+    has been shipped or packed since, which is not allowed for used goods."""
+    entry, later = context.known(item), context.timeline.after(item, context.at_ms)
+    if any(each.effect == "ship" or each.container for each in later):
+        raise overtaken()
+    ITEM.put(context.state, item, entry=replace(entry, uses=entry.uses + 1))
