@@ -40,6 +40,7 @@ from ledger.supply.events.relocating import (
     quarantine_left,
     repack,
 )
+from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.holdings import ended, free_at, loose_at
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.packed_amounts import note_change
@@ -272,6 +273,9 @@ def _leave(
 ) -> None:
     """Like `_correct`, for an emptying that left its goods with a customer or a ward."""
     new, line = pair
+    if (line.member, line.status) == (context.organization, "dispensed") and not context.borrowed:
+        # What the ward has returned came from another container.
+        open_dispensed(context, lot, -gain, spared=container)
     ending = ending_of(context, container, line.status, line.at_ms)
     leave_at(context, Place(line.member, status=line.status, ending=ending), new.member, lot, gain)
 

@@ -100,15 +100,7 @@ class Restock:
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms
         wanted = min(wanted, there - balance_at(card, at_ms).drawn)
-        opened: list[str] = []
-        for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
-            found = custody_of(context.state, item)
-            if found is not None and found.status == status and not found.holds:
-                opened += (*reversed(found.containers), item)
-                if (loose := loose + count) >= wanted:
-                    break
-        for item in opened:
-            break_up(context, item, member, status)
+        open_dispensed(context, lot, wanted)
         return max(min(wanted, context.moves.after(context.state, lot, source)[1]), 0)
 
     def close(self) -> None:
@@ -122,6 +114,23 @@ class Restock:
             if each.amount is not None:
                 key = each.item_class, context.organization, context.number
                 EXPORT_RETURN.put(context.state, *key, entry=DispensingEntry(0, each.amount))
+
+
+def open_dispensed(context: EventContext, lot: str, wanted: int, spared: str = "") -> None:
+    """Opens containers that the member has dispensed, other than `spared`, until `wanted`
+    millionths of a lot are unpacked on its wards."""
+    member, opened = context.organization, list[str]()
+    source = ended(member, "dispensed")
+    _, loose = context.moves.after(context.state, lot, source)
+    for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
+        found = custody_of(context.state, item)
+        is_free = found is not None and found.status == "dispensed" and not found.holds
+        if found and is_free and spared not in (item, *found.containers):
+            opened += (*reversed(found.containers), item)
+            if (loose := loose + count) >= wanted:
+                break
+    for item in opened:
+        break_up(context, item, member, "dispensed")
 
 
 def reverse_restock(context: EventContext, before: Status) -> None:

@@ -138,6 +138,13 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
         ("H packing case 4, H packing case 6, H dispensing case", "120"),
         (
             (
+                "H packing tote 9, H unpacking tote, H packing case 3, H dispensing tote, "
+                "H dispensing case, H administering 1, H receiving 1 returned"
+            ),
+            "0536241",
+        ),
+        (
+            (
                 "H dispensing 10, H receiving 10 returned, H packing case 10, H dispensing case, "
                 "H administering 1, H receiving 9 returned"
             ),
