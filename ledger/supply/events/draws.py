@@ -32,7 +32,7 @@ from ledger.supply.events.recounting import (
 )
 from ledger.supply.events.relocating import Place, holder_of, move_to, packed_in, place_in
 from ledger.supply.events.settling import place_underway
-from ledger.supply.holdings import Moves, free_at, loose_at
+from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.verdicts import match_reports
 from ledger.supply.tallies import Tally
@@ -96,15 +96,16 @@ def refill(context: EventContext, item: str) -> None:
 
 
 def yield_to_unpacking(context: EventContext) -> None:
-    """Puts back the draws on a container whose goods an unpacking has found inside after all."""
-    container, at_ms = context.action.parent, context.at_ms
+    """Puts back the member's draws on a container in which its late unpacking found the goods."""
+    member, container, at_ms = context.organization, context.action.parent, context.at_ms
     if context.rule.effect != "unpack" or container is None:
         return
     for quantity in context.action.quantities:
-        lot = quantity.item_class
-        short = millionths(quantity.amount) - fillings.level_at(context, container, lot, at_ms)
-        for member in context.timeline.holders(container, 0) if short > 0 else ():
-            short -= _Review(context, member, lot, at_ms).release(container, short)
+        lot, wanted = quantity.item_class, millionths(quantity.amount)
+        for draw in context.card(member, lot).draws[::-1] if context.precedes(member, lot) else ():
+            if draw.container == container and draw.at_ms <= at_ms:
+                short = wanted - fillings.level_at(context, container, lot, at_ms)
+                _put_back(context, member, lot, draw, short)
 
 
 def review(context: EventContext) -> None:
@@ -179,33 +180,10 @@ class _Review:
         """Asks for a count if a limit may have hidden a spare draw, or a source."""
         context, at_ms = self._context, self._card.forgotten_ms
         is_spare = at_ms > context.at_ms and self._lowest(self._levels, at_ms, _NEVER) > 0
-        levels = (level for at, level in self._own_levels.items() if at >= self._since_ms)
-        if is_spare or (self._is_cut and min(levels, default=0) < 0):
+        times = (it for it in self._own_levels if it >= self._since_ms)
+        if is_spare or (self._is_cut and any(map(self._needs_container, times))):
             for each in (self._member, *(it.lender for it in self._card.loans)):
                 cards.ask_for_count(context.state, each, self._lot, context.now_ms - 1)
-
-    def release(self, container: str, count: int) -> int:
-        """Puts back up to `count` of the draws that `container` lacks at the time of the event, if
-        the member may have had other goods. Returns how much."""
-        context, left = self._context, count
-        emptied = [it.at_ms for it in context.timeline.emptyings(container)]
-        since_ms = max([0, *(it for it in emptied if it <= context.at_ms)])
-        for draw in self._card.draws[::-1]:
-            if draw.container == container and since_ms <= draw.at_ms <= context.at_ms:
-                part = self._movable(min(left, draw.count))
-                if self._member == context.organization or part <= self._other_goods(draw):
-                    self._put_back(draw, part)
-                    left -= part
-        return count - left
-
-    def _other_goods(self, draw: Draw) -> int:
-        """Returns the most that the member can have used instead of a draw."""
-        state, lot, member = self._context.state, self._lot, self._member
-        return (
-            Moves().after(state, lot, member)[0]
-            + sum([max(it.change, 0) for it in self._card.lines if it.at_ms > draw.at_ms])
-            + sum([it for *_, it in deliveries(self._context, member, lot)])
-        )
 
     def _put_back(self, draw: Draw, count: int) -> None:
         if count > 0:
@@ -287,12 +265,17 @@ class _Review:
     def _cover(self) -> None:
         """Draws what the unpacked stock lacked, from the most likely sources first."""
         for at_ms in [at for at, level in self._own_levels.items() if level < 0]:
-            # A delivery is often booked after its goods were put to use, which opens no container.
-            is_sure = at_ms in self._counts or self._card.loans
-            excused = 0 if is_sure else sum(cards.underway(self._card, at_ms).values())
             for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
-                if self._lack(at_ms, at_ms) > (0 if source is Source.DELIVERY else excused):
+                if self._own_levels.get(at_ms, 0) < 0 and (source is Source.DELIVERY or self._needs_container(at_ms)):
                     self._take(source, at_ms)
+
+    def _needs_container(self, at_ms: int) -> bool:
+        """Returns True if more was lacking at `at_ms` than a later receipt explains. A delivery is
+        often booked after its goods were put to use."""
+        lack = -self._own_levels.get(at_ms, 0)
+        if lack <= 0 or at_ms in self._counts or self._card.loans:
+            return lack > 0
+        return lack > sum(cards.underway(self._card, at_ms).values())
 
     def _take(self, source: Source, at_ms: int, wanted: int | None = None) -> int:
         """Draws up to `wanted` at `at_ms`, or by default what is lacking. Returns how much."""
@@ -413,6 +396,9 @@ class _Review:
         is_incoming = found.shipment is not None and holder_of(context, found) == self._member
         if is_incoming and self._next_move_ms(container, at_ms) == _NEVER:
             _move_quietly(context, container, Place(self._member), found.shipment)
+            # Without this date, an earlier event of the container would not be seen as late.
+            entry = context.known(container)
+            ITEM.put(context.state, container, entry=replace(entry, dated_ms=max(entry.dated_ms, at_ms)))
 
 
 def _is_changeable(context: EventContext, container: str) -> bool:
