@@ -266,7 +266,9 @@ class _Review:
         """Draws what the unpacked stock lacked, from the most likely sources first."""
         for at_ms in [at for at, level in self._own_levels.items() if level < 0]:
             for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
-                if self._own_levels.get(at_ms, 0) < 0 and (source is Source.DELIVERY or self._needs_container(at_ms)):
+                if self._own_levels.get(at_ms, 0) < 0 and (
+                    source is Source.DELIVERY or self._needs_container(at_ms)
+                ):
                     self._take(source, at_ms)
 
     def _needs_container(self, at_ms: int) -> bool:
@@ -398,7 +400,9 @@ class _Review:
             _move_quietly(context, container, Place(self._member), found.shipment)
             # Without this date, an earlier event of the container would not be seen as late.
             entry = context.known(container)
-            ITEM.put(context.state, container, entry=replace(entry, dated_ms=max(entry.dated_ms, at_ms)))
+            ITEM.put(
+                context.state, container, entry=replace(entry, dated_ms=max(entry.dated_ms, at_ms))
+            )
 
 
 def _is_changeable(context: EventContext, container: str) -> bool:

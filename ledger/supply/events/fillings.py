@@ -97,6 +97,8 @@ def enter_emptying(context: EventContext, container: str) -> None:
     for lot in dict.fromkeys([*inside, *(drawn.lots if drawn else ())]):
         packings = [it.at_ms for it in fillings_of(context, container, lot) if it.change > 0]
         new = Filling(max([context.at_ms, *packings]), context.organization, None)
+        if new.at_ms > context.at_ms and context.action.may_wait:
+            raise overtaken()  # Either a clock is wrong, or the container's return is missing.
         insert(context, container, lot, new, inside.get(lot, 0))
     if drawn:
         DRAWN.put(context.state, container, entry=None)
