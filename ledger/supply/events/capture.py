@@ -37,6 +37,7 @@ from ledger.supply.events import (
     packing,
     receiving,
     refills,
+    reviewing,
     settling,
     shipping,
     transforming,
@@ -123,7 +124,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     refills.pass_on_uses(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
-    draws.review(context)
+    reviewing.review(context)
     handovers.update_indexes(context)
     note_corrections(context)
 

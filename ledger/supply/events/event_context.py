@@ -500,7 +500,7 @@ class EventContext:
             note_doses(self.state, ending.member, lot, DoseLine(ending.at_ms, **doses))
 
     def review(self, member: str, lot: str, since_ms: int) -> None:
-        """Has a card's counts and draws checked after the event (`ledger.supply.events.draws`)."""
+        """Has a card checked after the event (`ledger.supply.events.reviewing`)."""
         self.unreviewed[member, lot] = min(since_ms, self.unreviewed.get((member, lot), since_ms))
 
     def goods(self, lot: str, count: int) -> Tally:

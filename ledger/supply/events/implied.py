@@ -425,7 +425,7 @@ class _Amounts:
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
             if self._had_enough(quantity):
-                continue  # It is later events that lack goods (`ledger.supply.events.draws`).
+                continue  # Only later events lack goods (`ledger.supply.events.reviewing`).
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue

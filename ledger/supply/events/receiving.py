@@ -199,7 +199,8 @@ class Arrivals:
         drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
         if all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
             return False
-        context.note(member, lot, CardLine(at_ms, wanted))
+        shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
+        context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))
         for later_ms, count in reversed(later.items()):
             part = min(count, wanted)
             context.note(member, lot, CardLine(later_ms, -part, awaited=part))

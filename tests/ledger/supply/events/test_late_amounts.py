@@ -1,6 +1,7 @@
 """Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
 from itertools import permutations
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -12,7 +13,7 @@ from ledger.schema.goods import SupplyCapture
 from ledger.schema.stock import DRAWS_MAX
 from ledger.state import decoded
 from ledger.supply import cards, timeline
-from ledger.supply.events import draws, fillings, recounting
+from ledger.supply.events import draws, fillings, recounting, sources
 from ledger.supply.holdings import Moves
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
@@ -28,6 +29,7 @@ from tests.ledger.supply.bags import (
     ENDINGS,
     HOLDS,
     LOOSE,
+    LOSSES,
     MEMBERS,
     PALLETS,
     RETURNS,
@@ -39,6 +41,7 @@ from tests.ledger.supply.bags import (
 )
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine
+from tests.support import campaign
 
 ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
 Story = list[tuple[str, SupplyCapture]]
@@ -309,6 +312,19 @@ def test_a_difficult_order_gives_the_true_stock(
     assert not faults(chain, lines, [int(it, 16) for it in order], real)
 
 
+PARAGRAPHS = Path(__file__).with_name("rare_orders.txt").read_text().split("\n\n")
+RARE_ORDERS = [each for each in PARAGRAPHS if not each.startswith("#")]
+
+
+@pytest.mark.parametrize("number", range(len(RARE_ORDERS)))
+def test_a_rare_order_gives_the_true_stock(chain: SupplyHarness, number: int) -> None:
+    rows = [each.strip().split(maxsplit=1) for each in RARE_ORDERS[number].split(",")]
+    arrivals = sorted((int(place), at) for at, (place, _) in enumerate(rows) if place != "-")
+    lines, real = [line for _, line in rows], Bags()
+    assert all(map(real.happen, lines))
+    assert not faults(chain, lines, [at for _, at in arrivals], real), RARE_ORDERS[number]
+
+
 def uncertain(chain: SupplyHarness) -> str:
     """Returns the letters of the members that are asked to count again."""
     return "".join(
@@ -344,7 +360,7 @@ LIMITS = {
         "HP",
     ),
     "loan": (
-        (draws, "DRAWS_MAX", 0),
+        (sources, "DRAWS_MAX", 0),
         (
             "H packing case 5, H packing tote 5, H unpacking case 2, H shipping case tote P, "
             "P receiving case tote, P unpacking case, P dispensing 5"
@@ -524,9 +540,16 @@ def test_a_backdated_use_leaves_the_debt(chain: SupplyHarness, use: str) -> None
     assert debtors(chain) == debtors(chain, "pharmacy") == ["hospital"]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(campaign.examples(12)))
 @pytest.mark.parametrize(
-    "kinds", [LOOSE, LOOSE + CASES, LOOSE + CASES + PALLETS, LOOSE + (CASES + ENDINGS) * 2], ids=len
+    "kinds",
+    [
+        LOOSE + LOSSES,
+        LOOSE + CASES + LOSSES,
+        LOOSE + CASES + PALLETS,
+        LOOSE + (CASES + ENDINGS) * 2,
+    ],
+    ids=len,
 )
 def test_a_shuffled_history_gives_the_true_stock(
     chain: SupplyHarness, kinds: tuple[str, ...], seed: int

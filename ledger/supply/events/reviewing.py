@@ -1,0 +1,176 @@
+"""Checks the ledger's guesses again whenever an event has changed a stock card's past (ADR 0077).
+
+The rule is that a draw stands only if the member would otherwise have run short before its
+container's next event, and that every such shortfall gets a draw. If members report all their
+steps, the earliest draw has a true past and so is not needed. No guess then remains, whatever the
+order of arrival. All quantities are in millionths of the lot's unit.
+"""
+
+from operator import itemgetter
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import HELD_BY_CUSTODIAN
+from ledger.schema.stock import Draw, Loan
+from ledger.supply import cards
+from ledger.supply.custody import class_holds
+from ledger.supply.events import fillings
+from ledger.supply.events.draws import NEVER, close_refilled, is_changeable, next_move_ms, put_back
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.receiving import complete_receipts
+from ledger.supply.events.recounting import (
+    recount,
+    review_moved,
+)
+from ledger.supply.events.sources import Source, Sources
+from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.quality.verdicts import match_reports
+
+
+def review(context: EventContext) -> None:
+    """Corrects the counts and draws on each card whose past the stored event has changed."""
+    review_moved(context)
+    _review_cards(context)
+    match_reports(context)
+    _review_cards(context)
+
+
+def _review_cards(context: EventContext) -> None:
+    while context.unreviewed:
+        if is_nearly_spent(context.state, context.action):
+            # Rejecting a true event would be worse than leaving some guesses unchecked.
+            for member, lot in context.unreviewed:
+                cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+            return
+        (member, lot), since_ms = min(context.unreviewed.items(), key=itemgetter(1))
+        complete_receipts(context, member, lot)
+        recount(context, member, lot, since_ms)
+        del context.unreviewed[member, lot]
+        _Review(context, member, lot, since_ms).step()
+        if (member, lot) in context.unreviewed:
+            context.review(member, lot, since_ms)
+        close_refilled(context)
+
+
+class _Review:
+    """Checks one card's draws and loans against the unpacked stock at their times."""
+
+    def __init__(self, context: EventContext, member: str, lot: str, since_ms: int) -> None:
+        self._context = context
+        self._member = member
+        self._lot = lot
+        self._since_ms = since_ms
+        self._past = Sources(context, member, lot, since_ms)
+
+    def step(self) -> None:
+        """Gives back what is spare, or else draws what is missing. Either causes a new review."""
+        context, member, lot = self._context, self._member, self._lot
+        is_quarantined = class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
+        steps = (self._give_back, self._improve_all, self._cover, self._warn)
+        for step in steps[2:] if is_quarantined or context.action.declares_error else steps:
+            if (member, lot) not in context.unreviewed:
+                step()
+
+    def _give_back(self) -> None:
+        for draw in sorted(
+            self._past.card.draws, key=lambda it: (it.container is not None, -it.at_ms)
+        ):
+            self._put_back(draw, self._spare(draw))
+        for loan in self._past.card.loans:
+            if (spare := self._repayable(loan)) > 0:
+                self._repay(loan, spare)
+                self._past.read()
+
+    def _spare(self, draw: Draw) -> int:
+        context, container, at_ms = self._context, draw.container, draw.at_ms
+        if container is None:
+            implied = self._implied_at(at_ms)
+            return self._movable(
+                min(implied, self._past.lowest(self._past.own_levels, at_ms, NEVER))
+            )
+        if not is_changeable(context, container):
+            return 0
+        spare = self._past.lowest(
+            self._past.own_levels, at_ms, next_move_ms(context, container, at_ms)
+        )
+        at_hand = self._past.was_at_hand(container, at_ms)
+        if at_hand is False or (at_hand and self._past.source_of(container, at_ms) is None):
+            spare = draw.count
+        # A late unpacking may have left less in the container than was drawn.
+        return self._movable(spare) + fillings.missing_at(context, container, self._lot, at_ms)
+
+    def _put_back(self, draw: Draw, count: int) -> None:
+        if count > 0:
+            put_back(self._context, self._member, self._lot, draw, count)
+            self._past.read()
+
+    def _repayable(self, loan: Loan) -> int:
+        context, card = self._context, self._past.card
+        if loan.listed_in is None and loan.at_ms in self._past.counts:
+            spare = loan.count  # These goods were drawn only to be written off.
+        elif loan.listed_in is None:
+            spare = self._past.lowest(self._past.levels, loan.at_ms, loan.booked_ms)
+        else:
+            lent = sum([it.count for it in card.loans if it.listed_in and it.at_ms == loan.at_ms])
+            spare = lent - fillings.missing_at(context, loan.listed_in, self._lot, loan.at_ms)
+        return self._movable(min(spare, loan.count))
+
+    def _repay(self, loan: Loan, count: int) -> None:
+        context, member, lot = self._context, self._member, self._lot
+        loans = [*self._past.card.loans, replace(loan, count=loan.count - count)]
+        loans.remove(loan)
+        left = tuple([it for it in loans if it.count])
+        context.cards[member, lot] = replace(self._past.card, loans=left)
+        context.moves.move_loose(context.goods(lot, count), member, loan.lender)
+        context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)
+        context.settle(loan.at_ms, is_correction=True)
+
+    def _movable(self, count: int) -> int:
+        """Returns how much of `count` can leave the unpacked stock without escaping a hold."""
+        place = self._context.state, self._lot, self._member
+        free = free_at(*place) - self._past.card.barred
+        return max(count if free == loose_at(*place) else min(count, free), 0)
+
+    def _implied_at(self, at_ms: int) -> int:
+        """Returns how much was drawn on deliveries at `at_ms`, and has not been confirmed."""
+        return sum([it.implied for it in self._past.card.lines if it.at_ms == at_ms])
+
+    def _improve_all(self) -> None:
+        for draw in self._past.card.draws:
+            if draw.at_ms >= self._since_ms:
+                self._improve(draw)
+
+    def _improve(self, draw: Draw) -> None:
+        """Replaces a draw, as far as a more likely source had the goods."""
+        at_ms, container = draw.at_ms, draw.container
+        count = draw.count if container else min(draw.count, self._implied_at(at_ms))
+        if count <= 0 or draw not in self._past.card.draws:
+            return
+        kind = self._past.source_of(container, at_ms) if container else Source.DELIVERY
+        for source in Source:
+            if (
+                kind is not None
+                and source < kind
+                and (found := self._past.take(source, at_ms, count))
+            ):
+                self._put_back(draw, found)
+                return
+
+    def _cover(self) -> None:
+        """Draws what the unpacked stock lacked, from the most likely sources first."""
+        for at_ms in [at for at, level in self._past.own_levels.items() if level < 0]:
+            for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
+                if self._past.own_levels.get(at_ms, 0) < 0 and (
+                    source is Source.DELIVERY or self._past.needs_container(at_ms)
+                ):
+                    self._past.take(source, at_ms)
+
+    def _warn(self) -> None:
+        """Asks for a count if a limit may have hidden a spare draw, or a source."""
+        context, at_ms = self._context, self._past.card.forgotten_ms
+        is_spare = at_ms > context.at_ms and self._past.lowest(self._past.levels, at_ms, NEVER) > 0
+        times = (it for it in self._past.own_levels if it >= self._since_ms)
+        if is_spare or (self._past.is_cut and any(map(self._past.needs_container, times))):
+            for each in (self._member, *(it.lender for it in self._past.card.loans)):
+                cards.ask_for_count(context.state, each, self._lot, context.now_ms - 1)
