@@ -54,8 +54,8 @@ class CardLine(Record, frozen=True):
 
     `change` is the change in stock, and `packed` the change in the part that is in containers.
     Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
-    the stock that a count found. For a receipt, `shipped_ms` is the time of the earliest shipping,
-    and `awaited` is the part that has no shipping yet, and so is not in stock.
+    the stock that a count found. For a receipt or voiding, `shipped_ms` is the time of the earliest
+    shipping. `awaited` is the part of a receipt that has no shipping yet, and so is not in stock.
     """
 
     at_ms: Milliseconds

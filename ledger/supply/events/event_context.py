@@ -598,14 +598,15 @@ class EventContext:
         return may_overdraw
 
     def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
-        """Returns True if the event may resend a voided shipment. If the receipt has overtaken both
-        events and closed that shipment, the voiding has to wait for this one."""
+        """Returns True if the event may resend a voided shipment. If a later receipt or voiding
+        has taken goods from that shipment, its own voiding has to wait for this event."""
         receiver = self.action.receiver
         if self.rule.effect != "ship" or receiver is None or not self.action.may_wait:
             return False
         balance = cards.balance_at(card, self.at_ms)
         short = balance.packed - balance.stock
-        later = {it.shipped_ms for it in self.card(receiver, lot).lines if it.at_ms > self.at_ms}
+        lines = (*card.lines, *self.card(receiver, lot).lines)
+        later = {it.shipped_ms for it in lines if it.at_ms > self.at_ms}
         sent = [it for it in card.lines if it.at_ms < self.at_ms and it.at_ms in later]
         return 0 < short <= sum([it.implied - it.change for it in sent])
 

@@ -99,7 +99,8 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         if there < wanted and context.is_report:
             there = wanted if can_hold(context, quantity.item_class, HoldLine(at_ms, wanted)) else 0
         elif there < wanted and at_ms > card.opening.at_ms:
-            there = balance_at(card, at_ms).stock
+            then = balance_at(card, at_ms)
+            there = then.stock - min(then.packed, 0)
         if there < wanted:
             raise Rejected("supply.not_enough", f"quantities[{index}].amount")
         if there - held < wanted:

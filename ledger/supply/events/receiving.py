@@ -4,6 +4,7 @@ Each item is received once, and goods that no receiving event lists stay in tran
 may void the part of a shipment that has not been received.
 """
 
+from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
 
@@ -39,6 +40,7 @@ from ledger.supply.holdings import in_transit
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import time_of
 
 
 def receive(context: EventContext) -> None:
@@ -300,17 +302,13 @@ class Arrivals:
         only_returns: bool = False,
     ) -> int:
         """Deducts up to `wanted` millionths of a unit of a lot from the shipments in transit to
-        `receiver`, oldest first, and returns the amount deducted. With `only_returns`, it skips
+        `receiver`, and returns the amount deducted. With `only_returns`, it skips
         shipments that are not marked as returns. With `sender`, it skips those of other members."""
         state, found = self._context.state, 0
         if self._returning:
             sender = self._context.action.shipper or self._context.organization
         route = receiver if sender is None else in_transit(sender, receiver)
-        prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
-        for key, entry in state.scan(prefix, SHIPMENT_LOOSE) if wanted else ():
-            self._lots_read += 1
-            self._context.check_lots(self._lots_read)
-            number = int.from_bytes(key[len(prefix) :], "big")
+        for number, entry in self._open_shipments(route, item_class) if wanted else ():
             if only_returns and not _is_return(state, number):
                 continue
             arrival = self._arrival(number)
@@ -327,6 +325,22 @@ class Arrivals:
             if found == wanted:
                 break
         return found
+
+    def _open_shipments(self, route: str, lot: str) -> Iterator[tuple[int, LooseEntry]]:
+        """Yields the shipments that the event may mean, the most likely first. A receipt means the
+        oldest, and a voiding the latest. Those that are dated after the event come last."""
+        context, prefix = self._context, SHIPMENT_LOOSE.prefix_for(route, lot)
+        deferred = []
+        for key, entry in context.state.scan(prefix, SHIPMENT_LOOSE):
+            self._lots_read += 1
+            context.check_lots(self._lots_read)
+            number = int.from_bytes(key[len(prefix) :], "big")
+            age_ms = context.at_ms - time_of(_shipping(context.state, number))
+            if age_ms >= 0 and not self._returning:
+                yield number, entry
+            else:
+                deferred.append((age_ms < 0, abs(age_ms), number, entry))
+        yield from (each[2:] for each in sorted(deferred))
 
     def _arrival(self, number: int) -> _Arrival:
         arrival = self._arrivals.get(number)
@@ -355,7 +369,7 @@ class Arrivals:
                 context.moves.hold(arrival.loose, custodian, context.at_ms)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
-            for lot in () if self._returning else arrival.loose.amounts:
+            for lot in arrival.loose.amounts if custodian == context.organization else ():
                 shipped_ms = _shipping(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
