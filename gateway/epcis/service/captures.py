@@ -51,8 +51,16 @@ from gateway.epcis.service.jobs import (
     Wait,
 )
 from gateway.epcis.service.local_ledger import LocalLedger
-from gateway.epcis.service.waiting import Batch, Progress, WaitingEvents, declared_in, fingerprint
+from gateway.epcis.service.waiting import (
+    HELD,
+    Batch,
+    Progress,
+    WaitingEvents,
+    declared_in,
+    fingerprint,
+)
 from ledger import queries
+from ledger.supply.queries.evidence import may_await_release
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
@@ -300,6 +308,8 @@ class Captures:
             return True  # The declared event may have arrived and started to wait.
         if wait.code == BEHIND:
             return self.waiting.blocked_item(batch) is None
+        if self._chain.clock.monotonic_s() >= batch.recheck_s:
+            return True
         if height == batch.height:
             return False
 
@@ -316,7 +326,9 @@ class Captures:
         await self._withdraw(batch)
         progress = batch.progress
         events = batch.events
-        if self._is_overdue(batch):
+        # A hold that an event placed may be newer than the batch, so it accuses no one.
+        is_held = batch.is_waiting and progress.waiting[batch].code in HELD
+        if self._is_overdue(batch) and not is_held:
             events = [replace(each, may_wait=False) for each in events]
         takes_turn = events[0].may_wait and not events[0].is_intake
         item = self.waiting.blocked_item(batch) if takes_turn else None
@@ -329,7 +341,10 @@ class Captures:
             outcome = await postpone(self._ledger, events, item)
 
         failure = outcome.failure
-        if failure is not None and failure.event is not None and failure.is_early:
+        if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
+            if not failure.is_early and await is_captured(self._ledger, [failure.event]):
+                # The rest of the document goes on, but the caller must learn of this dose.
+                progress.job = progress.job.with_error(_error_of(failure, events))
             if self.waiting.has_room(batch):
                 detail = to_problem(failure).cause
                 wait = Wait(
@@ -352,6 +367,23 @@ class Captures:
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
         return outcome
+
+    async def _is_held(self, batch: Batch, failure: CaptureFailed) -> bool:
+        """Returns whether `batch` should wait for an event that releases its goods. A dose has
+        nothing to wait for if it has left the stock in spite of the hold."""
+        event = failure.event
+        if event is None or failure.code not in HELD or not failure.goods:
+            return False
+        if not event.may_wait or event.is_intake or self._is_overdue(batch):
+            return False
+
+        def look() -> bool:
+            _, at_ms = batch.steps[event.index]
+            with self._chain.snapshot() as state:
+                return may_await_release(state, self._chain.member, failure.goods, at_ms)
+
+        may_be_released = await self._chain.in_thread(look)
+        return may_be_released and not await is_captured(self._ledger, batch.events)
 
     async def _withdraw(self, batch: Batch) -> None:
         """Ends the wait of the events that `batch` declares to be errors. They never took effect,

@@ -19,13 +19,14 @@ from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.epcis.service.jobs import Job, Wait
 from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
-from ledger.schema.stock import CARD, UNNAMED
+from ledger.schema.stock import BLOCKED, CARD, HOLD_LOG, UNMATCHED, UNNAMED
 from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import custody_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events.steps import is_given, rule_of
-from ledger.supply.holdings import ended, holdings_of
-from ledger.supply.naming import is_class
+from ledger.supply.holdings import holdings_of, parts_of
+from ledger.supply.naming import is_class, is_product
+from ledger.supply.quality.roles import classes_in
 from limits.budget import FairBudget
 
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -36,6 +37,10 @@ PROMPT_RETRIES: Final = 8
 """How often a batch is tried again at once. Later retries back off, so that many events which wait
 for the same lot are not all tried again after each delivery."""
 BACKOFF_S_MAX: Final = 600
+RECHECK_S: Final = 3_600
+"""A batch is tried this often even if its `fingerprint`, which omits histories, stays the same."""
+HELD: Final = ("supply.quarantined", "supply.held_inside")
+"""The rejections that an event can get if it arrives before the release of its goods."""
 _ITEM_BYTES: Final = 400
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
@@ -118,6 +123,7 @@ class Batch:
             self.items = dict.fromkeys(self.items, max(shipped)) if shipped else {}
         self.retries = 0
         self.not_before_s = 0.0
+        self.recheck_s = 0.0
         self.seen: int | None = None
         """The `fingerprint` of the awaited goods before the latest retry."""
         self.height = -1
@@ -145,6 +151,7 @@ class Batch:
     def back_off(self, now_s: float) -> None:
         """Counts a retry, and sets the earliest time for the next one."""
         self.retries += 1
+        self.recheck_s = now_s + RECHECK_S
         self.height = -1  # The batch may now wait for other goods.
         if self.retries > PROMPT_RETRIES:
             self.not_before_s = now_s + min(1 << (self.retries - PROMPT_RETRIES), BACKOFF_S_MAX)
@@ -206,6 +213,8 @@ class WaitingEvents:
                 wait = first.progress.waiting[first]
                 if item in batch.filled and wait.code != BEHIND and wait.goods in {"", item}:
                     continue  # A tote's late sale may wait for this refill to show that it is back.
+                if wait.code in HELD:
+                    continue  # The member must be able to release, return or destroy the item.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
                 # Comparing whole batches too keeps two documents from waiting for each other.
@@ -223,16 +232,21 @@ def fingerprint(state: DecodedState, member: str, goods: str) -> int:
     that lot or its exports. Without `goods`, it changes with every event. Blocking."""
     if not goods:
         return hash(EVENT_COUNT.get(state))
-    if is_class(goods):
-        holdings = Overlay(state).scan(HOLDING.prefix_for(goods), HOLDING)
-        entries = (
-            CARD.get(state, member, goods),
-            UNNAMED.get(state, member, goods),
-            unbacked(state, goods, member),
-            *(it for key, it in holdings if key.endswith(ended("", "exported").encode())),
-        )
-        return hash((goods, entries, *holdings_of(Overlay(state), goods, member)))
-    return hash((goods, custody_of(state, goods), CONTAINER.get(state, goods)))
+    if not is_class(goods):
+        found = custody_of(state, goods)
+        lots = classes_in(state, goods, found.entry) if found else ()
+        reports = (UNMATCHED.get(state, it, member) for it in lots)
+        return hash((goods, found, CONTAINER.get(state, goods), *reports))
+    prefix = HOLDING.prefix_for(goods)
+    holdings = [
+        (key, entry)
+        for key, entry in Overlay(state).scan(prefix, HOLDING)
+        if {member, "exported"} & set(parts_of(key[len(prefix) :].decode()))
+    ]
+    own = (it.get(state, member, goods) for it in (CARD, UNNAMED, BLOCKED))
+    holds = (it.get(state, goods, member) for it in (UNMATCHED, HOLD_LOG))
+    stock = holdings_of(Overlay(state), goods, member) if is_product(goods) else ()
+    return hash((goods, unbacked(state, goods, member), *own, *holds, *holdings, *stock))
 
 
 def declared_in(batch: Batch, declaration: PlannedEvent) -> PlannedEvent | None:

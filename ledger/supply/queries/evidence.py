@@ -6,21 +6,26 @@ pack is as informative as a suspect report.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from chain.block import Result
+from chain.errors import Rejected
 from ledger.actions import Action
-from ledger.schema.goods import SupplyCapture
-from ledger.schema.stock import CORRECTED
+from ledger.ids import organization_owner
+from ledger.schema.goods import HELD_BY_EVENT, SupplyCapture
+from ledger.schema.quality import QUARANTINE
+from ledger.schema.stock import CORRECTED, UNMATCHED
+from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
-from ledger.supply.custody import ORDER, custody_of
+from ledger.supply.custody import ORDER, container_of, custody_of
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
-from ledger.supply.naming import subjects_at, wider_class
+from ledger.supply.naming import is_class, subjects_at, wider_class
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in
+from ledger.supply.timeline import Timeline
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
 _LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
@@ -136,9 +141,39 @@ def may_predate_hold(
     action = actions.get(int(path["action"]))
     if not isinstance(action, SupplyCapture) or not action.may_wait:
         return False
-    names = set(subjects_at(action, path["field"]))
+    onsets = _onsets(state, member, subjects_at(action, path["field"]))
+    return all(action.event_time_ms < at_ms for _, at_ms in onsets)
+
+
+def may_await_release(state: DecodedState, member: str, goods: str, at_ms: int) -> bool:
+    """Returns True if events alone can end every hold that keeps `member` from using an item or lot
+    at `at_ms`. The rejection is then not published, unless it is final."""
+    if any(hold != "expired" or ms <= at_ms for hold, ms in _onsets(state, member, [goods])):
+        return False
+    timeline, items = Timeline(state), [goods]
+    while items:
+        found = custody_of(state, items.pop())
+        if found is None:
+            continue
+        if found.holds & ~HELD_BY_EVENT:
+            return False
+        if found.entry.contains and container_of(state, found.item).held:
+            try:
+                packed = timeline.packed_before(found.item, at_ms)
+            except Rejected:  # The container has too many items to check.
+                return False
+            inside = filter(None, (custody_of(state, it) for it in packed))
+            items += [it.item for it in inside if it.containers[:1] == (found.item,)]
+    return True
+
+
+def _onsets(state: DecodedState, member: str, goods: Iterable[str]) -> Iterator[tuple[Hold, int]]:
+    """Yields the kind and start of each hold on `goods` that no late event of `member` can end."""
+    names, without_reports = set(goods), Overlay(state)
     for found in filter(None, [custody_of(state, each) for each in names]):
         names |= {*found.containers, *classes_in(state, found.item, found.entry)}
-    names |= {wider_class(each) for each in names}
-    starts = (held_since(Overlay(state), member, it, kind) for it in names for kind in ORDER)
-    return all(action.event_time_ms < at_ms for each in starts for at_ms in each)
+    for name in names | {wider_class(each) for each in names}:
+        if is_class(name) and UNMATCHED.get(state, name, member):
+            QUARANTINE.put(without_reports, name, organization_owner(member), entry=None)
+        for hold in ORDER:
+            yield from ((hold, it) for it in held_since(without_reports, member, name, hold))

@@ -69,8 +69,11 @@ class Market:
 
     async def pass_grace_period(self) -> None:
         """Advances the clock, so that the events which still wait are rejected."""
+        await self.pass_time(self.b.hospital.gateway.supply.captures.grace_ms / 1_000 + 1)
+
+    async def pass_time(self, seconds: float) -> None:
         await self.retried()
-        self.harness.clock.now_s += self.b.hospital.gateway.supply.captures.grace_ms / 1_000 + 1
+        self.harness.clock.now_s += seconds
         for each in (self.a, self.b, self.third):
             each.hospital.tokens.clear()
         await self.retried()

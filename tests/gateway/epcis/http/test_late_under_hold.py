@@ -8,10 +8,12 @@ from chain.ownership import owned
 from chain.types import DAY_MS, MINUTE_MS
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.quality import QuarantinePlace, RecallOpen
+from ledger.supply.quality.holds import HOLD_CODES
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
 from tests.support import outsiders
+from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 
@@ -130,3 +132,77 @@ async def test_backdating_sheds_no_hold(market: Market, kind: str, subject: str)
     for each in refused + [sale(at_ms)] * (kind == "quarantine"):
         assert await send(market.b, each) in {"supply.recalled", "supply.quarantined"}
     assert await stock(market.b) == [(0, 2)]
+
+
+def finding(item: str, disposition: str, at_ms: int) -> dict[str, Any]:
+    return events.receiving(B, [item], at_ms) | {
+        "bizStep": "inspecting",
+        "disposition": disposition,
+    }
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+@pytest.mark.parametrize(("held", "used"), [(ONE, ONE), (ONE, CASE), (CASE, ONE), (CASE, CASE)])
+@pytest.mark.parametrize("use", ["shipping", "dispensing"])
+async def test_a_release_can_lag(
+    market: Market, use: str, held: str, used: str, *, is_released: bool
+) -> None:
+    at_ms = await deliver(market) + 59 * MINUTE_MS
+    if CASE in {held, used}:
+        await market.b.captured(events.packing(B, CASE, [ONE], at_ms))
+    await market.b.captured(finding(held, "damaged", at_ms + 1))
+    if use == "shipping":
+        assert await send(market.b, events.shipping(B, [used], THIRD, at_ms + 3)) == 202
+        assert await send(market.third, events.receiving(THIRD, [used], at_ms + 4)) == 202
+    else:
+        given = events.dispensing(B, [used], at_ms + 3)
+        assert await send(market.b, given, **{"Medlock-Patient": "Ann"}) in HOLD_CODES
+    await market.retried()
+    assert not (await read(market.b, f"supply/verdict?code={names.link(ONE)}"))["dispensable"]
+    if is_released:
+        assert await send(market.b, finding(held, "conformant", at_ms + 2)) == 201
+        await market.retried()
+        assert await stock(market.b) == [(1, 0)]
+        assert await stock(market.third) == [(1, 0)] * (use == "shipping")
+    await market.pass_grace_period()
+    assert (await read(market.b, "supply/waiting"))["items"] == []
+    assert (await read(market.b, "supply/alerts"))["attempts"] == []
+    rows = await market.patients(await market.recall(LOT), ["Ann"])
+    assert [each["patient"] for each in rows] == ["Ann"] * (use == "dispensing")
+
+
+async def test_a_held_dose_does_not_lose_the_rest_of_its_document(market: Market) -> None:
+    at_ms = await deliver(market)
+    await market.b.captured(finding(ONE, "damaged", at_ms))
+    both = document(
+        events.dispensing(B, [ONE], at_ms + 1), events.shipping(B, [TWO], THIRD, at_ms + 2)
+    )
+    accepted = await market.b.post("/capture", both, headers={"Medlock-Patient": "Ann"})
+
+    async def finished() -> Any:
+        job = (await market.b.get(f"/capture/{accepted.document['captureID']}")).document
+        return None if job["running"] else job
+
+    assert [it["code"] for it in (await async_until(finished))["errors"]] == ["supply.quarantined"]
+    assert market.item(TWO).shipment is not None
+
+
+async def test_a_later_release_does_not_queue_behind_the_held_event(market: Market) -> None:
+    at_ms = await deliver(market)
+    await market.b.captured(finding(ONE, "damaged", at_ms))
+    assert await send(market.b, events.shipping(B, [ONE], THIRD, at_ms + 1)) == 202
+    assert await send(market.b, finding(ONE, "conformant", at_ms + 2)) == 201
+
+
+@pytest.mark.parametrize("subject", [LOT, ONE, CASE])
+@pytest.mark.parametrize("kind", ["quarantine", "own quarantine"])
+async def test_no_event_waits_for_a_person(market: Market, kind: str, subject: str) -> None:
+    at_ms = await deliver(market)
+    await market.b.captured(
+        events.packing(B, CASE, PACKS, at_ms), finding(TWO, "damaged", at_ms + 1)
+    )
+    await hold(market, kind, subject)
+    assert (
+        await send(market.b, events.shipping(B, [CASE], THIRD, at_ms + 65 * MINUTE_MS))
+        in HOLD_CODES
+    )
