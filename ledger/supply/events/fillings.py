@@ -104,14 +104,17 @@ def enter_emptying(context: EventContext, container: str) -> None:
         DRAWN.put(context.state, container, entry=None)
 
 
-def change(context: EventContext, container: str, lot: str, new: Filling) -> None:
-    """Carries out the packing or unpacking `new`, wherever `container` is now."""
+def change(
+    context: EventContext, container: str, lot: str, new: Filling, *, is_correction: bool = True
+) -> None:
+    """Carries out the packing or unpacking `new`, wherever `container` is now. A correction has
+    all of the stock card's draws reviewed."""
     inside = Tally(context.container(container).loose).amounts.get(lot, 0)
     repack(context, container, new.member, lot, insert(context, container, lot, new, inside))
     if new.wanted is not None and new.wanted > 0:
         for handover in context.timeline.handovers(container, new.at_ms, context.now_ms):
             context.enclosed[handover].add(context.goods(lot, new.wanted).contents())
-    context.settle(new.at_ms, is_correction=True)
+    context.settle(new.at_ms, is_correction=is_correction)
 
 
 def _lots_at(context: EventContext, container: str, at_ms: int) -> list[str]:

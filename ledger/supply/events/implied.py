@@ -507,7 +507,8 @@ class _Amounts:
             draws.note_draw(context, context.organization, name, Draw(at_ms, count, container))
             if found.containers and not (found.shipment or custody(context, container).holds):
                 # The case stays on its pallet, in case the draw has to be put back.
-                fillings.change(context, container, name, Filling(at_ms, place, -count))
+                drawn, is_late = Filling(at_ms, place, -count), context.precedes(place, name)
+                fillings.change(context, container, name, drawn, is_correction=is_late)
                 continue
             _Steps(context).fetch(found)
             unpacker = Unpacker(context, container)
