@@ -249,6 +249,11 @@ def class_holds(
     return ClassHolds(expires_ms, recalls, bits)
 
 
+def has_quarantined(state: EntryReader, member: str, lot: str) -> bool:
+    """Returns True if `member` has quarantined its whole stock of a lot."""
+    return bool(class_holds(state, lot, member=member).bits & HELD_BY_CUSTODIAN)
+
+
 def blocking_recalls(
     state: EntryReader, name: str, entry: LotEntry | ProductEntry, origin: Origin
 ) -> tuple[Recalled, ...]:

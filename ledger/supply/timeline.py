@@ -31,6 +31,8 @@ HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered
 """The statuses of goods whose recipients or products a recall has to find."""
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
+_CHAIN_MAX: Final = 32
+"""How many totes are followed if each was sold or used inside the next."""
 _LIKE_PACKING: Final[dict[Effect, Effect]] = {"attach": "pack", "detach": "unpack"}
 
 
@@ -99,6 +101,7 @@ class Timeline:
         self._guesses: dict[str, list[Move]] = {}
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
         self._cut: set[str] = set()
+        self._depth = 0
         self._reads = 0
 
     def refresh(self) -> None:
@@ -290,13 +293,17 @@ class Timeline:
             reported = [it for it in moves if it.number in numbers and not it.is_filling]
             # Two containers may each have been in the other, so `follow` can come back here.
             self._emptyings[container], self._refills[container] = reported, {}
+            self._depth += 1
             for before, move in pairwise(moves):
+                if before.container is not None and self._depth > _CHAIN_MAX:
+                    continue  # The stack would overflow, and not on every node alike.
                 if move.is_filling and (before.container is None or move.number in numbers):
                     last, _ = self.follow(before, move.at_ms)
                     # If the ledger ended the container after this filling, a clock was wrong.
                     is_ended = last is not None and last.status not in {"active", "destroyed"}
                     if last and is_ended and not (last.is_applied and last.number > move.number):
                         self._refills[container][move] = last
+            self._depth -= 1
             self._emptyings[container] = sorted([*reported, *self._refills[container]])
         return self._emptyings[container]
 

@@ -643,6 +643,8 @@ class EventContext:
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
+        if action.declares_error and rule.effect in {"unpack", "detach"}:
+            return False  # The goods would lose their hold inside the container.
         may_be = rule.held and rule.effect not in {"pack", "attach"}
         return action.declares_error or action.despite_hold or may_be
 

@@ -28,6 +28,7 @@ from ledger.schema.stock import (
 )
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import ask_for_count, past_stock
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import (
@@ -262,7 +263,8 @@ def _correct(
         for member, count in ((new.member, -gain), (line.member, gain)):
             amounts = context.corrected.setdefault(member, Tally()).amounts
             amounts[lot] = amounts.get(lot, 0) + count
-        if gain < 0 and (line.wanted is not None or free_at(state, lot, line.member) < -gain):
+        free = 0 if has_quarantined(state, line.member, lot) else free_at(state, lot, line.member)
+        if gain < 0 and (line.wanted is not None or free < -gain):
             _lend(
                 context, container, lot, line, Loan(line.at_ms, -gain, new.member, context.now_ms)
             )

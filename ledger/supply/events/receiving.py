@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     EVENT,
-    HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HOLDING,
     LOT,
@@ -30,7 +29,7 @@ from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import ask_for_count, underway, with_receipt
-from ledger.supply.custody import class_holds
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
@@ -441,12 +440,13 @@ def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, 
     that are on their way to `member`. Omits senders that have any of those goods on hold."""
     state, prefix, found = context.state, SHIPMENT_LOOSE.prefix_for(member, lot), []
     assert state.meter is not None, "only events receive goods"
+    state.meter.spend(8)  # Even an empty scan goes through all of the block's changes.
     for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), DRAWS_MAX):
         state.meter.spend(4)
         number = int.from_bytes(key[len(prefix) :], "big")
         event = _shipping(state, number)
         holding = HOLDING.get(state, lot, in_transit(event.organization, member))
-        is_quarantined = class_holds(state, lot, member=event.organization).bits & HELD_BY_CUSTODIAN
+        is_quarantined = has_quarantined(state, event.organization, lot)
         if holding is not None and not (holding.held or is_quarantined):
             found.append((number, event.event_time_ms, millionths(entry.amount)))
     return found

@@ -20,7 +20,7 @@ from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import Custody, class_holds
+from ledger.supply.custody import Custody, has_quarantined
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
@@ -96,8 +96,7 @@ def quarantine_left(context: EventContext, item: str, taker: str) -> int:
     holder = holder_of(context, found)
     if found.status != "active" or holder in {taker, context.organization}:
         return 0
-    holds = (class_holds(state, it, member=holder) for it in classes_in(state, item, found.entry))
-    if not any(it.bits & HELD_BY_CUSTODIAN for it in holds):
+    if not any(has_quarantined(state, holder, it) for it in classes_in(state, item, found.entry)):
         return 0
     # Unpacked amounts can inherit only an event's hold.
     return HELD_BY_EVENT if context.container(item).loose else HELD_BY_CUSTODIAN
@@ -222,7 +221,7 @@ def note_corrections(context: EventContext) -> None:
             if (
                 change < 0
                 and member == context.organization
-                and class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
+                and has_quarantined(context.state, member, lot)
             ):
                 raise overtaken()
             if change and member != context.organization:

@@ -10,10 +10,9 @@ from operator import itemgetter
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN
 from ledger.schema.stock import Draw, Loan
 from ledger.supply import cards
-from ledger.supply.custody import class_holds
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.draws import NEVER, close_refilled, is_changeable, next_move_ms, put_back
 from ledger.supply.events.event_context import EventContext
@@ -66,7 +65,7 @@ class _Review:
     def step(self) -> None:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
-        is_quarantined = class_holds(context.state, lot, member=member).bits & HELD_BY_CUSTODIAN
+        is_quarantined = has_quarantined(context.state, member, lot)
         steps = (self._give_back, self._improve_all, self._cover, self._warn)
         for step in steps[2:] if is_quarantined or context.action.declares_error else steps:
             if (member, lot) not in context.unreviewed:

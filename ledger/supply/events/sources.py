@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from enum import IntEnum, auto
 from itertools import islice
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN
 from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
-from ledger.supply.custody import class_holds
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.draws import (
     NEVER,
@@ -20,6 +19,7 @@ from ledger.supply.events.draws import (
     note_draw,
 )
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import deliveries, imply_arrival
 from ledger.supply.events.recounting import (
@@ -70,7 +70,7 @@ class Sources:
     def read(self) -> None:
         """Reads the card, which is necessary after each change to it."""
         self.card = self._context.card(self._member, self._lot)
-        self._meter.spend(1 + len(self.card.lines) // 8)
+        self._meter.spend(1 + len(self.card.lines) * (4 + len(self.card.loans)) // 32)
         self.counts = {it.at_ms for it in self.card.lines if it.counted is not None}
         self.levels = cards.unpacked_levels(self.card)
         # A member must use its own containers before it keeps another member's goods.
@@ -82,6 +82,7 @@ class Sources:
 
     def lowest(self, levels: dict[int, int], from_ms: int, until_ms: int) -> int:
         """Returns the lowest level in a period. A count ends it, because that sets a new level."""
+        self._meter.spend(len(levels) // 32)
         found = [level for at_ms, level in levels.items() if at_ms <= from_ms][-1:]
         for line in self.card.lines:
             if line.at_ms > from_ms:
@@ -125,6 +126,8 @@ class Sources:
 
     def take(self, source: Source, at_ms: int, wanted: int | None = None) -> int:
         """Draws up to `wanted` at `at_ms`, or by default what is lacking. Returns how much."""
+        if is_nearly_spent(self._context.state, self._context.action):
+            self._is_stale = self.is_cut = True
         if self._is_stale:
             return 0
         if source is Source.DELIVERY:
@@ -190,10 +193,9 @@ class Sources:
         cannot, nor those that another member has quarantined or has had for three days."""
         context, found = self._context, custody(self._context, container)
         members = {found.custodian, holder_of(context, found)} - {self._member}
-        holds = (class_holds(context.state, self._lot, member=it).bits for it in members)
         later = context.timeline.after(found.outermost, at_ms) if members else []
         is_closed = any(context.now_ms > it.recorded_ms + LATE_MS for it in later)
-        if is_closed or any(it & HELD_BY_CUSTODIAN for it in holds):
+        if is_closed or any(has_quarantined(context.state, it, self._lot) for it in members):
             return 0
         draws = [it for it in self.card.draws if it.container == container]
         level = lowest = fillings.level_at(context, container, self._lot, at_ms)

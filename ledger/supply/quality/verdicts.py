@@ -20,7 +20,7 @@ from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, 
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, past_stock
-from ledger.supply.custody import class_holds, custody_of, lot_of
+from ledger.supply.custody import custody_of, has_quarantined, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
@@ -88,7 +88,10 @@ def match_reports(context: EventContext) -> None:
     named = (each.item_class for each in context.action.quantities)
     for lot in dict.fromkeys([*named, *context.posted]):
         known = UNMATCHED.get(context.state, lot, member) if is_class(lot) else None
-        if known and lot not in context.unmatched and can_hold(context, lot, *known.lines):
+        # A hold on a surplus would vanish with it, and leave the real goods free.
+        if not known or lot in context.unmatched or context.card(member, lot).unverified:
+            continue
+        if can_hold(context, lot, *known.lines):
             withdraw(context.request, lot)
             for line in known.lines:
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
@@ -177,7 +180,7 @@ def quarantined_sources(context: EventContext) -> list[str]:
         lot
         for lot, location in context.moves.sources()
         if parts_of(location)[2] == "active"
-        and class_holds(context.state, lot, member=parts_of(location)[0]).bits & HELD_BY_CUSTODIAN
+        and has_quarantined(context.state, parts_of(location)[0], lot)
     ]
 
 
@@ -239,6 +242,8 @@ def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: b
     if effect == "void" and action.shipper not in {None, location}:
         return  # The goods went back to the other member.
     if effect == "ship":
+        if not holds:
+            return  # The held goods on this route may belong to other shipments.
         receiver = action.receiver
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()

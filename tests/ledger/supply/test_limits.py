@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -86,3 +87,33 @@ def test_long_stock_cards_make_an_event_heavy(chain: SupplyHarness) -> None:
     chain.change(lengthen)
     assert chain.ship("manufacturer", "hospital", *totes).code == "supply.heavy_event"
     assert chain.ship("manufacturer", "hospital", *totes, heavy=True) == OK
+
+
+def test_a_long_chain_of_refilled_totes_can_be_read(chain: SupplyHarness) -> None:
+    """Each tote was sold inside the next one, so its history depends on all the others."""
+    assert chain.commission("manufacturer", quantities=quantities((lot(), 2_000, 0, ""))) == OK
+    totes = [f"urn:tote:{number}" for number in range(400)]
+    fill = partial(chain.event, "aggregation", "ADD", "packing", quantities=ONE)
+    events = [fill(parent=totes[0])]
+    for inner, outer in pairwise(totes):
+        sale = chain.event("object", "OBSERVE", "shipping", [outer])
+        events += (fill([inner], parent=outer), sale, fill(parent=outer), fill(parent=inner))
+    dated = [replace(it, event_time_ms=at) for at, it in enumerate(events, chain.timestamp_ms)]
+    chain.timestamp_ms += len(dated)
+    capture_all(chain, dated)
+    late = fill(parent=totes[0], event_time_ms=chain.timestamp_ms - 1)
+    assert chain.ship("manufacturer", "hospital", totes[0]) == OK
+    assert chain.capture("manufacturer", late) == chain.receive("hospital", totes[0]) == OK
+
+
+def test_searching_a_long_card_is_metered(chain: SupplyHarness) -> None:
+    start_ms = chain.timestamp_ms
+    made = quantities((lot(), 110, 0, ""))
+    assert chain.commission("manufacturer", quantities=made, event_time_ms=start_ms - 1) == OK
+    for number in range(10):
+        assert chain.pack("manufacturer", f"urn:case:{number}", quantities=ONE) == OK
+    for _ in range(100):
+        assert chain.ship("manufacturer", "hospital", quantities=ONE) == OK
+    late = partial(chain.ship, "manufacturer", "pharmacy", quantities=made, event_time_ms=start_ms)
+    assert late(heavy=True) == OK
+    assert late(quantities=ONE, event_time_ms=start_ms - 1).code == "supply.heavy_event"

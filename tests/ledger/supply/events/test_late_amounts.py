@@ -739,3 +739,25 @@ def test_reversing_one_overdraft_does_not_back_another(chain: SupplyHarness) -> 
     assert all(chain.capture(*each).ok for each in (genuine, copy, given, decoy))
     assert chain.declare(*decoy) == OK
     assert chain.capture(*extra).code == "supply.unverified"
+
+
+@pytest.mark.parametrize("excuse", ["H unpacking case 5", "H stock_taking 15"])
+def test_a_reversed_event_does_not_free_damaged_goods(chain: SupplyHarness, excuse: str) -> None:
+    packing, late, report = begin(chain, f"H packing case 10, {excuse}, H inspecting 5 damaged")
+    assert all(chain.capture(*each).ok for each in (packing, report, late))
+    chain.declare(*late)
+    assert usable(chain, "hospital") <= 5
+
+
+def test_a_shipping_does_not_release_an_earlier_one(chain: SupplyHarness) -> None:
+    story = begin(chain, "H shipping 3 damaged P, H shipping 3 conformant P, P receiving 6")
+    assert all(chain.capture(*each).ok for each in story)
+    assert usable(chain, "pharmacy") == 3
+
+
+def test_a_sender_cannot_free_what_was_unpacked_into_quarantine(chain: SupplyHarness) -> None:
+    text = "H packing case 10, H unpacking case 10, H shipping case P, P unpacking case"
+    packing, late, *delivery = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (packing, *delivery))
+    assert chain.submit("pharmacy-admin", quarantine(lot())) == chain.capture(*late) == OK
+    assert usable(chain, "hospital") == usable(chain, "pharmacy") == 0
