@@ -639,7 +639,7 @@ class EventContext:
     @property
     def _moves_held(self) -> bool:
         """True if this event may move goods without serial numbers that are on quality hold. A
-        packing event may not, unless it is an error declaration."""
+        packing may not, and nor may the reversal of an unpacking."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held

@@ -81,6 +81,8 @@ def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms:
         new = Filling(at_ms, member, sign * count)
         card = context.card(member, lot)
         part = sign * insert(context, container, lot, new, inside.get(lot, 0))
+        if part < 0:
+            raise overtaken()  # The ledger no longer knows what a later emptying found.
         if sign > 0 and part < count and not context.action.declares_error:
             had = past_stock(card, at_ms)
             if count > max(had, loose_at(context.state, lot, member)):

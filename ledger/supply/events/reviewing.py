@@ -6,11 +6,13 @@ steps, the earliest draw has a true past and so is not needed. No guess then rem
 order of arrival. All quantities are in millionths of the lot's unit.
 """
 
+from collections import Counter
 from operator import itemgetter
+from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.stock import Draw, Loan
+from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
@@ -26,6 +28,9 @@ from ledger.supply.events.sources import Source, Sources
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
 
+_ROUNDS_MAX: Final = 2 * DRAWS_MAX
+"""How often a card is checked. Contradictory events can make guesses undo each other forever."""
+
 
 def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
@@ -36,13 +41,15 @@ def review(context: EventContext) -> None:
 
 
 def _review_cards(context: EventContext) -> None:
+    rounds = Counter[tuple[str, str]]()
     while context.unreviewed:
-        if is_nearly_spent(context.state, context.action):
-            # Rejecting a true event would be worse than leaving some guesses unchecked.
-            for member, lot in context.unreviewed:
-                cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
-            return
         (member, lot), since_ms = min(context.unreviewed.items(), key=itemgetter(1))
+        rounds[member, lot] += 1
+        if rounds[member, lot] > _ROUNDS_MAX or is_nearly_spent(context.state, context.action):
+            # Rejecting a true event would be worse than leaving some guesses unchecked.
+            cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+            del context.unreviewed[member, lot]
+            continue
         complete_receipts(context, member, lot)
         recount(context, member, lot, since_ms)
         del context.unreviewed[member, lot]

@@ -761,3 +761,21 @@ def test_a_sender_cannot_free_what_was_unpacked_into_quarantine(chain: SupplyHar
     assert all(chain.capture(*each).ok for each in (packing, *delivery))
     assert chain.submit("pharmacy-admin", quarantine(lot())) == chain.capture(*late) == OK
     assert usable(chain, "hospital") == usable(chain, "pharmacy") == 0
+
+
+def test_a_packing_before_a_forgotten_emptying_is_rejected(chain: SupplyHarness) -> None:
+    churn = ", H packing case 1, H unpacking case 1" * 16
+    text = f"H packing case 1, H packing case 1, H unpacking case, H packing case 2{churn}"
+    first, late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (first, *rest))
+    assert chain.capture(*late).code == "supply.overtaken"
+
+
+def test_guesses_that_never_settle_end_in_an_alert(chain: SupplyHarness) -> None:
+    text = "H packing case 4, H compounding 2, H stock_taking 1, H unpacking case, H stock_taking 2"
+    story = begin(chain, text)
+    for (who, event), after_ms in zip(story, (0, 10, 20, 20, 0), strict=True):
+        at_ms = story[0][1].event_time_ms + after_ms
+        final = replace(event, event_time_ms=at_ms, may_wait=False, heavy=True)
+        assert chain.capture(who, final) == OK
+    assert uncertain(chain)
