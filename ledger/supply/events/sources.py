@@ -108,6 +108,11 @@ class Sources:
         if at_ms in self.counts:
             return had_in_stock(self._context, self._member, container, at_ms)
         last, _ = self._context.timeline.locate(container, at_ms)
+        if last and last.is_applied and last.holder != self._member:
+            moves = self._context.timeline.after(container, 0)
+            sent = (it for it in moves if it.is_applied and it.holder == self._member)
+            if any(it < last and it.number > last.number for it in sent):
+                return None  # The ledger moved it here in spite of `last`, so a clock was wrong.
         return last and (last.holder, last.status) == (self._member, "active")
 
     def source_of(self, container: str, at_ms: int) -> Source | None:

@@ -779,3 +779,12 @@ def test_guesses_that_never_settle_end_in_an_alert(chain: SupplyHarness) -> None
         final = replace(event, event_time_ms=at_ms, may_wait=False, heavy=True)
         assert chain.capture(who, final) == OK
     assert uncertain(chain)
+
+
+def test_a_misdated_packing_gives_the_receiver_no_surplus(chain: SupplyHarness) -> None:
+    text = "H shipping case P, P receiving case, P shipping 5 W, H packing case 5"
+    story = begin(chain, f"{text}, P shipping case H")
+    assert chain.capture(*story.pop(3)) == OK
+    for who, event in story:
+        assert chain.capture(who, replace(event, may_wait=False)) == OK
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
