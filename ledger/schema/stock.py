@@ -17,6 +17,7 @@ FILLINGS_MAX: Final = 32
 HOLD_LINES_MAX: Final = 32
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
+PACKED_CHANGES_MAX: Final = 8 * FILLINGS_MAX
 
 NoticeKind = Literal["need", "offer", "shortage"]
 _Location = Annotated[str, Meta(max_length=256)]
@@ -218,7 +219,7 @@ class PackedChange(Record, frozen=True):
 class PackedAmountEntry(Record, frozen=True):
     """An event's own change to an amount in a container, and its corrections of later ones."""
 
-    changes: Annotated[tuple[PackedChange, ...], Meta(max_length=8 * FILLINGS_MAX)]
+    changes: Annotated[tuple[PackedChange, ...], Meta(max_length=PACKED_CHANGES_MAX)]
 
 
 class DoseLine(Record, frozen=True):

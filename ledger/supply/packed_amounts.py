@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
     EMPTIED,
@@ -21,7 +22,7 @@ from ledger.schema.goods import (
     IndexedEntry,
     PackedInEntry,
 )
-from ledger.schema.stock import PACKED_AMOUNT, PackedAmountEntry, PackedChange
+from ledger.schema.stock import PACKED_AMOUNT, PACKED_CHANGES_MAX, PackedAmountEntry, PackedChange
 from ledger.state import Meter, Overlay
 from ledger.supply.custody import container_of, item_of
 from ledger.supply.holdings import in_transit, location_of
@@ -65,6 +66,8 @@ def note_change(state: Overlay, item: str, number: int, lot: str, change: Packed
     counts = {each.at_ms: each.count for each in known.changes}
     counts[change.at_ms] = counts.get(change.at_ms, 0) + change.count
     changes = tuple([PackedChange(at_ms, count) for at_ms, count in counts.items() if count])
+    if len(changes) > PACKED_CHANGES_MAX:
+        raise Rejected("supply.overtaken", "event_time_ms")
     PACKED_AMOUNT.put(
         state, item, number, lot, entry=PackedAmountEntry(changes) if changes else None
     )

@@ -24,6 +24,7 @@ from ledger.supply.events.recounting import (
     recount,
     review_moved,
 )
+from ledger.supply.events.relocating import overtaken
 from ledger.supply.events.sources import Source, Sources
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
@@ -82,7 +83,9 @@ class _Review:
         for draw in sorted(
             self._past.card.draws, key=lambda it: (it.container is not None, -it.at_ms)
         ):
-            self._put_back(draw, self._spare(draw))
+            spare = self._spare(draw)
+            self._borrow_instead(draw, min(spare, draw.count))
+            self._put_back(draw, spare)
         for loan in self._past.card.loans:
             if (spare := self._repayable(loan)) > 0:
                 self._repay(loan, spare)
@@ -111,6 +114,20 @@ class _Review:
             put_back(self._context, self._member, self._lot, draw, count)
             self._past.read()
 
+    def _borrow_instead(self, draw: Draw, count: int) -> None:
+        """Has the event's member lend `count`, if its event says that the container of a draw was
+        elsewhere. Otherwise, a false date could turn the card's member into a debtor."""
+        context, past = self._context, self._past
+        if self._member == context.organization or draw.container is None or count <= 0:
+            return
+        if draw.at_ms in past.counts or past.was_at_hand(draw.container, draw.at_ms) is not False:
+            return
+        if len(past.card.loans) == DRAWS_MAX:
+            raise overtaken()
+        loan = Loan(draw.at_ms, count, context.organization, context.now_ms)
+        self._book(loan, (*past.card.loans, loan), -count)
+        past.read()
+
     def _repayable(self, loan: Loan) -> int:
         context, card = self._context, self._past.card
         if loan.listed_in is None and loan.at_ms in self._past.counts:
@@ -123,10 +140,13 @@ class _Review:
         return self._movable(min(spare, loan.count))
 
     def _repay(self, loan: Loan, count: int) -> None:
-        context, member, lot = self._context, self._member, self._lot
         loans = [*self._past.card.loans, replace(loan, count=loan.count - count)]
         loans.remove(loan)
-        left = tuple([it for it in loans if it.count])
+        self._book(loan, tuple([it for it in loans if it.count]), count)
+
+    def _book(self, loan: Loan, left: tuple[Loan, ...], count: int) -> None:
+        """Moves `count` to the lender of `loan`, after which the member has the loans `left`."""
+        context, member, lot = self._context, self._member, self._lot
         context.cards[member, lot] = replace(self._past.card, loans=left)
         context.moves.move_loose(context.goods(lot, count), member, loan.lender)
         context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)

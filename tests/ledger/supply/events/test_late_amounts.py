@@ -461,6 +461,13 @@ def test_a_sender_gains_nothing_by_unpacking_what_was_used(chain: SupplyHarness,
     assert debtors(chain) == debtors(chain, "wholesaler") == ["hospital"]
 
 
+def test_taking_back_a_used_tote_makes_no_debtor_of_its_receiver(chain: SupplyHarness) -> None:
+    text = "H packing tote 10, H packing pallet tote, H unpacking pallet tote, H shipping pallet P"
+    story = begin(chain, f"{text}, P receiving pallet, P shipping 6 W, W receiving 6")
+    assert all(chain.capture(*story[at]).ok for at in (0, 1, 3, 4, 5, 6, 2))
+    assert (debtors(chain), usable(chain, "hospital"), usable(chain, "wholesaler")) == ([], 4, 6)
+
+
 def test_a_receipt_closes_the_shipment_of_the_sender_that_it_names(chain: SupplyHarness) -> None:
     text = "H shipping 4 W, H shipping 4 P, W shipping 4 P, P receiving 4, P dispensing 3"
     first, *story = begin(chain, text)
