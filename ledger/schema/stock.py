@@ -12,6 +12,7 @@ from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 CARD_LINES_MAX: Final = 128
 DEBTS_MAX: Final = 64
 DOSE_LINES_MAX: Final = 64
+ROUTE_LINES_MAX: Final = 32
 DRAWS_MAX: Final = 32
 FILLINGS_MAX: Final = 32
 HOLD_LINES_MAX: Final = 32
@@ -69,6 +70,19 @@ class CardLine(Record, frozen=True):
     carried: Unsigned = 0
     awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
+
+
+class RouteLine(Record, frozen=True):
+    """The millionths of an unpacked amount that were `sent`, which are negative for a voiding."""
+
+    at_ms: Milliseconds
+    sent: int
+
+
+class RouteLogEntry(Record, frozen=True):
+    """The latest shippings and voidings, oldest first."""
+
+    lines: Annotated[tuple[RouteLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
 
 
 class HoldLine(Record, frozen=True):
@@ -290,6 +304,8 @@ PACKED_AMOUNT: Final = Table(
     "bulk/", PackedAmountEntry, terminated("container") + uint64("event") + text("class")
 )
 """How each event changed the amount of a lot directly in a container, for shipment files."""
+ROUTE_LOG: Final = Table("route-log/", RouteLogEntry, terminated("route") + text("class"))
+"""What each sender has shipped of a lot to each receiver, so that a voiding finds its shipping."""
 HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))
 """The latest holds and releases of each unpacked amount."""
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))

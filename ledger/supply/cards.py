@@ -7,7 +7,7 @@ balance. An error declaration has the time of its event, so their lines cancel o
 are in millionths of the lot's unit.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import zip_longest
 from typing import Final
 
@@ -22,6 +22,7 @@ from ledger.schema.stock import (
     Balance,
     CardEntry,
     CardLine,
+    Draw,
     RecountEntry,
 )
 from ledger.schema.supply_fields import Status
@@ -86,24 +87,40 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
 
 
-def with_receipt(card: CardEntry, at_ms: int, count: int, *, is_packed: bool) -> CardEntry:
-    """Returns `card` with up to `count` of the receipts that other events implied moved to `at_ms`,
-    the time at which the goods really arrived."""
+def without_draw(card: CardEntry, draw: Draw, count: int) -> CardEntry:
+    """Returns `card` with `count` less of `draw`, if it still has that draw."""
+    if draw not in card.draws:
+        return card
+    at, rest = card.draws.index(draw), replace(draw, count=draw.count - count)
+    draws = (*card.draws[:at], *([rest] if rest.count else []), *card.draws[at + 1 :])
+    return replace(card, draws=draws)
+
+
+def with_confirmation(card: CardEntry, at_ms: int, parts: Mapping[int, int]) -> CardEntry:
+    """Returns `card` with implied arrivals of unpacked goods moved to `at_ms`, the time of their
+    receipt. `parts` has their amounts by time."""
     lines, moved, shippings = [], 0, []
-    # An earlier event may have drawn on this delivery because its own was still missing.
-    for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
-        part = min(line.carried if is_packed else line.implied, count - moved)
-        if is_packed:
-            rest = replace(line, carried=line.carried - part, packed=line.packed - part)
-        else:
-            rest = replace(line, implied=line.implied - part)
-        lines.append(replace(rest, change=line.change - part))
+    for line in card.lines:
+        part = min(parts.get(line.at_ms, 0), line.implied)
+        lines.append(replace(line, change=line.change - part, implied=line.implied - part))
         moved += part
         if part and line.shipped_ms is not None:
             shippings.append(line.shipped_ms)
-    shipped_ms = min(shippings, default=None)
-    receipt = CardLine(at_ms, moved, packed=moved if is_packed else 0, shipped_ms=shipped_ms)
+    receipt = CardLine(at_ms, moved, shipped_ms=min(shippings, default=None))
     return with_line(replace(card, lines=tuple(lines)), receipt)
+
+
+def with_receipt(card: CardEntry, at_ms: int, count: int) -> CardEntry:
+    """Returns `card` with up to `count` of the implied arrivals in containers moved to `at_ms`, the
+    time at which the containers really arrived."""
+    lines, moved = [], 0
+    # An earlier event may have drawn on this delivery because its own was still missing.
+    for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
+        part = min(line.carried, count - moved)
+        rest = replace(line, carried=line.carried - part, packed=line.packed - part)
+        lines.append(replace(rest, change=line.change - part))
+        moved += part
+    return with_line(replace(card, lines=tuple(lines)), CardLine(at_ms, moved, packed=moved))
 
 
 def underway(card: CardEntry, at_ms: int) -> dict[int, int]:

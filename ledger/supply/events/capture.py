@@ -198,6 +198,7 @@ def apply_event(context: EventContext) -> int | None:
         hold_unmatched(context)
         vouching.take_container(context)
         draws.yield_to_unpacking(context)
+        draws.yield_to_voiding(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

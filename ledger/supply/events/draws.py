@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import ITEM, REMARK, RemarkEntry
-from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling
+from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.events import fillings
@@ -20,10 +20,19 @@ from ledger.supply.events.receiving import imply_arrival
 from ledger.supply.events.recounting import (
     lots_in,
 )
-from ledger.supply.events.relocating import Place, holder_of, move_to, packed_in, place_in
+from ledger.supply.events.relocating import (
+    Place,
+    holder_of,
+    move_to,
+    overtaken,
+    packed_in,
+    place_in,
+)
 from ledger.supply.events.settling import place_underway
+from ledger.supply.events.shipping import read_shipment
+from ledger.supply.holdings import free_at, in_transit, loose_at
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import Move
+from ledger.supply.timeline import LATE_MS, Move
 
 NEVER: Final = 1 << 63
 """A time after all events."""
@@ -47,6 +56,16 @@ def _drawn_lots(context: EventContext, item: str) -> list[str]:
     lots = (DRAWN.get(context.state, item) or DrawnEntry(())).lots
     older = lots_in(context, item) if len(lots) == DRAWS_MAX else ()
     return list(dict.fromkeys([*lots, *older]))
+
+
+def drawn_from(context: EventContext, item: str) -> Tally:
+    """Returns what the member is assumed to have taken out of `item` before the event."""
+    found = Tally()
+    for lot in _drawn_lots(context, item):
+        for draw in context.card(context.organization, lot).draws:
+            if draw.container == item and draw.at_ms < context.at_ms:
+                found.add(context.goods(lot, draw.count).contents())
+    return found
 
 
 def refill(context: EventContext, item: str) -> None:
@@ -79,6 +98,76 @@ def yield_to_unpacking(context: EventContext) -> None:
             if draw.container == container and draw.at_ms <= at_ms:
                 short = wanted - fillings.level_at(context, container, lot, at_ms)
                 put_back(context, member, lot, draw, short)
+
+
+def yield_to_voiding(context: EventContext) -> None:
+    """Puts back the receiver's draws on goods that their sender's late voiding needs. A receipt is
+    no guess, and never yields: the sender could otherwise take back what it has delivered."""
+    sender, receiver, action = context.organization, context.action.receiver, context.action
+    if context.rule.effect != "void" or not action.may_wait:
+        return
+    for item in context.named():
+        if DRAWN.get(context.state, item):
+            _yield_container(context, item)
+    if receiver is None or action.parent is not None:
+        return
+    for quantity in action.quantities:
+        lot, way = quantity.item_class, in_transit(sender, receiver)
+        short = millionths(quantity.amount) - loose_at(context.state, lot, way)
+        for draw in context.card(receiver, lot).draws[::-1] if short > 0 else ():
+            if not draw.container and read_shipment(context.state, draw.shipment).sender == sender:
+                short -= _yield(context, receiver, lot, draw, min(short, draw.count))
+
+
+def _yield_container(context: EventContext, item: str) -> None:
+    """Returns a container to the member's shipment, if only draws have taken it from there."""
+    last, _ = context.timeline.locate(item, context.now_ms)
+    if last is None or (last.effect, last.member) != ("ship", context.organization):
+        return
+    for lot in _drawn_lots(context, item):
+        for draw in context.card(last.holder, lot).draws:
+            if draw.container is not None and draw.at_ms >= last.at_ms:
+                _, around = context.timeline.locate(draw.container, last.at_ms)
+                if item in (draw.container, *around) and is_changeable(context, draw.container):
+                    _yield(context, last.holder, lot, draw, draw.count)
+    close_refilled(context)
+
+
+def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> int:
+    """Puts back up to `count` of another member's draw, as far as only later events needed it, and
+    returns how much. That member gets a loan, so that a false date cannot make it a debtor."""
+    levels = cards.unpacked_levels(context.card(member, lot))
+    until_ms = max(context.at_ms, context.now_ms - LATE_MS)
+    count = min([count, *(it for at_ms, it in levels.items() if draw.at_ms <= at_ms <= until_ms)])
+    lender = context.state, lot, context.organization
+    # The lender must not trade goods that are on hold for free ones.
+    if count <= 0 or member == context.organization or free_at(*lender) < loose_at(*lender):
+        return 0
+    lend(context, member, lot, draw, count)
+    put_back(context, member, lot, draw, count)
+    context.corrected.setdefault(member, Tally()).add(context.goods(lot, count).contents(), -1)
+    return count
+
+
+def lend(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:
+    """Has the event's member lend `count` to another `member`, in place of a draw."""
+    loans = context.card(member, lot).loans
+    if len(loans) == DRAWS_MAX:
+        raise overtaken()
+    loan = Loan(draw.at_ms, count, context.organization, context.now_ms)
+    book_loan(context, (member, lot), loan, (*loans, loan), -count)
+
+
+def book_loan(
+    context: EventContext, key: tuple[str, str], loan: Loan, left: tuple[Loan, ...], count: int
+) -> None:
+    """Moves `count` to the lender of `loan` from the card of a (member, lot), which then has the
+    loans `left`."""
+    member, lot = key
+    context.cards[key] = replace(context.card(*key), loans=left)
+    context.moves.move_loose(context.goods(lot, count), member, loan.lender)
+    context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)
+    context.settle(loan.at_ms, is_correction=True)
 
 
 def next_move_ms(context: EventContext, container: str, at_ms: int) -> int:
@@ -115,9 +204,7 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
     card, count = context.card(member, lot), min(count, draw.count)
     if count <= 0 or draw not in card.draws:
         return
-    at, rest = card.draws.index(draw), replace(draw, count=draw.count - count)
-    draws = (*card.draws[:at], *([rest] if rest.count else []), *card.draws[at + 1 :])
-    context.cards[member, lot] = replace(card, draws=draws)
+    context.cards[member, lot] = cards.without_draw(card, draw, count)
     if draw.container is None:
         imply_arrival(context, lot, draw.shipment, draw.at_ms, -count)
     else:
@@ -128,7 +215,7 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
 
 def close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
-    took them from there. The event must have been stored."""
+    took them from there. If the event has moved them, it must have been stored."""
     timeline = context.timeline
     while context.refilled:
         container, _ = context.refilled.popitem()
@@ -176,7 +263,7 @@ def _close(context: EventContext, item: str, outer: str | None, last: Move) -> N
     amounts = Tally(context.container(item).contents).amounts if place.shipment else {}
     for lot, count in amounts.items():  # The arrival and its reversal cancel out on the card.
         context.cards[member, lot] = cards.with_receipt(
-            context.card(member, lot), context.action.event_time_ms, count, is_packed=True
+            context.card(member, lot), context.action.event_time_ms, count
         )
     if last.holder == member:
         _move_quietly(context, item, place, place.shipment)

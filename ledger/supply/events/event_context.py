@@ -30,7 +30,7 @@ from ledger.schema.goods import (
     RemarkEntry,
     SupplyCapture,
 )
-from ledger.schema.stock import CardEntry, CardLine, DoseLine
+from ledger.schema.stock import ROUTE_LOG, CardEntry, CardLine, DoseLine
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -59,7 +59,7 @@ from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import RETURNED, Rule, is_count
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import Moves, ended, note_doses, parts_of
+from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
@@ -604,11 +604,14 @@ class EventContext:
         if self.rule.effect != "ship" or receiver is None or not self.action.may_wait:
             return False
         balance = cards.balance_at(card, self.at_ms)
-        short = balance.packed - balance.stock
+        # A count after the missing voiding has booked those goods as an unverified surplus.
+        short = max(balance.packed - balance.stock, card.unverified)
         lines = (*card.lines, *self.card(receiver, lot).lines)
-        later = {it.shipped_ms for it in lines if it.at_ms > self.at_ms}
-        sent = [it for it in card.lines if it.at_ms < self.at_ms and it.at_ms in later]
-        return 0 < short <= sum([it.implied - it.change for it in sent])
+        if not any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines):
+            return False
+        log = ROUTE_LOG.get(self.state, in_transit(self.organization, receiver), lot)
+        sent = [it.sent for it in (log.lines if log else ()) if it.at_ms < self.at_ms]
+        return 0 < short <= sum(sent)
 
     def _note_named_doses(self) -> None:
         """Notes the packs that the moves give out or take back by serial number."""

@@ -227,9 +227,7 @@ class _Steps:
         for lot, count in arrived.amounts.items():
             card = context.card(context.organization, lot)
             if any(each.carried for each in card.lines):
-                context.cards[context.organization, lot] = with_receipt(
-                    card, at_ms, count, is_packed=True
-                )
+                context.cards[context.organization, lot] = with_receipt(card, at_ms, count)
                 context.check_lots(len(context.cards))
 
     def _note(self, found: Custody, *, is_inside: bool) -> None:

@@ -25,6 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
+from ledger.supply.events.draws import drawn_from
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
 from ledger.supply.events.handovers import goods_at
@@ -408,6 +409,8 @@ class Late:
         if context.known(item).lot or context.rule.status == "destroyed":
             return False
         goods = Tally(goods_at(context, item, context.at_ms))
+        if context.rule.status != "decommissioned":
+            goods.add(drawn_from(context, item).contents())
         if not (context.ships_held if self._effect == "ship" else context.rule.held):
             for lot in goods.classes():
                 context.check_class(lot, "items")

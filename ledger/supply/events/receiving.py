@@ -4,6 +4,7 @@ Each item is received once, and goods that no receiving event lists stay in tran
 may void the part of a shipment that has not been received.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
@@ -24,16 +25,16 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import DRAWS_MAX, CardLine
+from ledger.schema.stock import DRAWS_MAX, CardLine, Draw
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.cards import ask_for_count, underway, with_receipt
+from ledger.supply.cards import ask_for_count, underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
-from ledger.supply.events.shipping import read_shipment, write_loose, write_shipment
+from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import in_transit
 from ledger.supply.quality.conditions import verdict_of
@@ -161,26 +162,23 @@ class Arrivals:
         returns. Next, `restock` takes back goods that the member dispensed or wrote off. Ordinary
         deliveries, which may be in transit at the same time, are matched last.
         """
-        wanted = self._context.amounts(check_held=False)
-        for index, quantity in enumerate(self._context.action.quantities):
+        wanted, action = self._context.amounts(check_held=False), self._context.action
+        for index, quantity in enumerate(action.quantities):
             item_class = quantity.item_class
             left, may_draw = wanted.amounts.get(item_class, 0), True
             if left and restock is not None and restock.is_return:
                 may_draw = restock.may_be_shipped
                 if may_draw:
-                    left -= self._take_return(quantity, left)
-                if not (may_draw and self._shipper and self._context.action.may_wait):
+                    left -= self._receive(quantity, left, action.shipper, only_returns=True)
+                if not (may_draw and self._shipper and action.may_wait):
                     left -= restock.take_amount(item_class, left, quantity.amount.unit)
                     may_draw = may_draw and not restock.may_await_dispensing
-            if left and may_draw and not self._returning:
-                left -= self._take_from_shipper(quantity, left)
-                may_draw = not (self._shipper and self._context.action.may_wait)
-            if left and may_draw:
-                left -= self._confirm_later(quantity, left)
-            if left and may_draw:
+            if self._returning:
                 left -= self._draw(receiver, item_class, left)
-            if left and may_draw and self._confirm(quantity, left):
-                continue
+            elif left and may_draw:
+                left -= self._receive(quantity, left, self._shipper)
+                if left and self._shipper and not action.may_wait:
+                    left -= self._receive(quantity, left)
             if left and not self._precede(item_class, left):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
@@ -210,38 +208,32 @@ class Arrivals:
         self._confirms = True
         return True
 
-    def _take_return(self, quantity: ClassQuantity, wanted: int) -> int:
-        """Receives up to `wanted` from shipments that are marked as returns. Returns how much."""
-        context, lot, sender = self._context, quantity.item_class, self._context.action.shipper
-        implied = [
-            it.count
-            for it in context.card(context.organization, lot).draws
-            if it.container is None
-            and _is_return(context.state, it.shipment)
-            and sender in {None, read_shipment(context.state, it.shipment).sender}
+    def _receive(
+        self,
+        quantity: ClassQuantity,
+        wanted: int,
+        sender: str | None = None,
+        *,
+        only_returns: bool = False,
+    ) -> int:
+        """Receives up to `wanted` from `sender` or from anyone, and returns how much. Arrivals that
+        later events implied come first, then open shipments, and then other implied arrivals."""
+        context, member, lot = self._context, self._context.organization, quantity.item_class
+        draws = [it for it in context.card(member, lot).draws if it.container is None]
+        meant = [
+            it
+            for it in sorted(draws, key=attrgetter("at_ms"))
+            if sender in {None, read_shipment(context.state, it.shipment).sender}
+            and (not only_returns or _is_return(context.state, it.shipment))
         ]
-        early = self._confirm_later(quantity, min(wanted, sum(implied)))
-        return early + self._draw(
-            context.organization, lot, wanted - early, sender, only_returns=True
-        )
-
-    def _take_from_shipper(self, quantity: ClassQuantity, wanted: int) -> int:
-        """Receives up to `wanted` from the sender that the event names, and returns how much."""
-        context, lot = self._context, quantity.item_class
-        if self._shipper is None:
-            return 0
-        draws = [it for it in context.card(context.organization, lot).draws if it.container is None]
-        senders = [read_shipment(context.state, it.shipment).sender for it in draws]
-        # Implied arrivals from other senders are not this receipt's to confirm.
-        others = sum(
-            [it.count for it, by in zip(draws, senders, strict=True) if by != self._shipper]
-        )
-        own = sum([it.count for it in draws]) - others
-        implied = max(own, self._unconfirmed(quantity) - others)
-        early = self._confirm_later(quantity, min(wanted, implied)) if not others else 0
-        found = early + self._draw(context.organization, lot, wanted - early, self._shipper)
-        rest = min(wanted - found, implied - early)
-        return found + rest if rest and self._confirm(quantity, rest) else found
+        if not only_returns:
+            meant = self._forgotten(quantity, draws) + meant
+        at_ms = context.action.event_time_ms
+        left = wanted - self._confirm(quantity, wanted, [it for it in meant if it.at_ms > at_ms])
+        left -= self._draw(member, lot, left, sender, only_returns=only_returns)
+        if not only_returns:
+            left -= self._confirm(quantity, left, [it for it in meant if it.at_ms <= at_ms])
+        return wanted - left
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
         """Receives up to `wanted` millionths of a unit of a lot as an implied step, because an
@@ -258,27 +250,32 @@ class Arrivals:
         """Returns the unpacked amount of a lot that has arrived from each shipment."""
         return {it: self._arrivals[it].loose.amounts[lot] for it in self.shipments()}
 
-    def _confirm_later(self, quantity: ClassQuantity, wanted: int) -> int:
-        """Confirms up to `wanted` of the arrivals that later events implied. Returns how much."""
-        context = self._context
-        lines = context.card(context.organization, quantity.item_class).lines
-        later = sum([it.implied for it in lines if it.at_ms > context.action.event_time_ms])
-        count = min(wanted, later, self._unconfirmed(quantity))
-        return count if count and self._confirm(quantity, count) else 0
+    def _forgotten(self, quantity: ClassQuantity, kept: list[Draw]) -> list[Draw]:
+        """Returns the implied arrivals other than `kept`, whose shipments are no longer known."""
+        card = self._context.card(self._context.organization, quantity.item_class)
+        counts = Counter({it.at_ms: it.implied for it in card.lines if it.implied})
+        counts[0] += self._unconfirmed(quantity) - counts.total()  # These have left the card.
+        for each in kept:
+            counts[each.at_ms] -= each.count
+        return [Draw(at_ms, count, None) for at_ms, count in sorted((+counts).items())]
 
-    def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the ledger has already inferred the arrival of `count` millionths of a
-        unit of the lot in `quantity`. The event is then noted as a late report of that arrival."""
-        left = self._unconfirmed(quantity) - count
-        if left < 0 or self._returning:
-            return False
-        self._set_unconfirmed(quantity, left)
-        context, key = self._context, (self._context.organization, quantity.item_class)
-        context.cards[key] = with_receipt(
-            context.card(*key), context.action.event_time_ms, count, is_packed=False
-        )
+    def _confirm(self, quantity: ClassQuantity, wanted: int, draws: list[Draw]) -> int:
+        """Makes the event the receipt of up to `wanted` of the implied arrivals `draws`. Returns
+        how much that is."""
+        context, found = self._context, 0
+        key, at_ms = (context.organization, quantity.item_class), context.action.event_time_ms
+        if not (draws and wanted):
+            return 0
+        unconfirmed, parts = self._unconfirmed(quantity), Counter[int]()
+        for draw in draws:
+            if part := min(draw.count, wanted - found, unconfirmed - found):
+                context.cards[key] = without_draw(context.card(*key), draw, part)
+                parts[draw.at_ms] += part
+                found += part
+        context.cards[key] = with_confirmation(context.card(*key), at_ms, parts)
+        self._set_unconfirmed(quantity, unconfirmed - found)
         self._confirms = True
-        return True
+        return found
 
     def _unconfirmed(self, quantity: ClassQuantity) -> int:
         context = self._context
@@ -372,7 +369,7 @@ class Arrivals:
                 shipped_ms = _shipping(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
-            _date_void(context, number)
+            _date_void(context, number, arrival.loose, 1)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
@@ -408,10 +405,18 @@ def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str
         OWN_EXPIRY.put(state, name, receiver, entry=OWN_EXPIRY.get(state, name, sender))
 
 
-def _date_void(context: EventContext, shipment: int) -> None:
-    """Dates the moves of a voiding at its shipping, because it says that the goods never left."""
-    if context.rule.effect == "void" and (event := EVENT.get(context.state, shipment)):
-        context.settle(min(event.event_time_ms, context.action.event_time_ms))
+def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> None:
+    """Dates the moves of a voiding at its shipping, because it says that the goods never left. They
+    include the unpacked amounts `loose`. `sign` is -1 for the reversal of a voiding."""
+    if context.rule.effect != "void":
+        return
+    shipment, at_ms = read_shipment(context.state, number), context.action.event_time_ms
+    shipped_ms = min(_shipping(context.state, number).event_time_ms, at_ms) or at_ms
+    for lot, count in loose.amounts.items():
+        # Only the route's log can say which shipping an unpacked amount belongs to.
+        context.redate(shipment.sender, lot, sign * count, shipped_ms, at_ms)
+    log_route(context, shipment, loose, -sign)
+    context.settle(shipped_ms)
 
 
 def _shipping(state: EntryReader, shipment: int) -> EventEntry:
@@ -514,7 +519,7 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
             raise Rejected("supply.not_undoable", "event")
     context.moves.carry(carried, holder, way)
     context.moves.move_loose(loose, holder, way)
-    _date_void(context, number)
+    _date_void(context, number, loose, -1)
     _reload(context, number, loose)
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())

@@ -16,7 +16,15 @@ from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
-from ledger.supply.events.draws import NEVER, close_refilled, is_changeable, next_move_ms, put_back
+from ledger.supply.events.draws import (
+    NEVER,
+    book_loan,
+    close_refilled,
+    is_changeable,
+    lend,
+    next_move_ms,
+    put_back,
+)
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.receiving import complete_receipts
@@ -24,7 +32,6 @@ from ledger.supply.events.recounting import (
     recount,
     review_moved,
 )
-from ledger.supply.events.relocating import overtaken
 from ledger.supply.events.sources import Source, Sources
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
@@ -94,10 +101,7 @@ class _Review:
     def _spare(self, draw: Draw) -> int:
         context, container, at_ms = self._context, draw.container, draw.at_ms
         if container is None:
-            implied = self._implied_at(at_ms)
-            return self._movable(
-                min(implied, self._past.lowest(self._past.own_levels, at_ms, NEVER))
-            )
+            return self._movable(self._past.lowest(self._past.own_levels, at_ms, NEVER))
         if not is_changeable(context, container):
             return 0
         spare = self._past.lowest(
@@ -122,10 +126,7 @@ class _Review:
             return
         if draw.at_ms in past.counts or past.was_at_hand(draw.container, draw.at_ms) is not False:
             return
-        if len(past.card.loans) == DRAWS_MAX:
-            raise overtaken()
-        loan = Loan(draw.at_ms, count, context.organization, context.now_ms)
-        self._book(loan, (*past.card.loans, loan), -count)
+        lend(context, self._member, self._lot, draw, count)
         past.read()
 
     def _repayable(self, loan: Loan) -> int:
@@ -142,25 +143,14 @@ class _Review:
     def _repay(self, loan: Loan, count: int) -> None:
         loans = [*self._past.card.loans, replace(loan, count=loan.count - count)]
         loans.remove(loan)
-        self._book(loan, tuple([it for it in loans if it.count]), count)
-
-    def _book(self, loan: Loan, left: tuple[Loan, ...], count: int) -> None:
-        """Moves `count` to the lender of `loan`, after which the member has the loans `left`."""
-        context, member, lot = self._context, self._member, self._lot
-        context.cards[member, lot] = replace(self._past.card, loans=left)
-        context.moves.move_loose(context.goods(lot, count), member, loan.lender)
-        context.redate(loan.lender, lot, count, loan.at_ms, loan.booked_ms)
-        context.settle(loan.at_ms, is_correction=True)
+        left = tuple([it for it in loans if it.count])
+        book_loan(self._context, (self._member, self._lot), loan, left, count)
 
     def _movable(self, count: int) -> int:
         """Returns how much of `count` can leave the unpacked stock without escaping a hold."""
         place = self._context.state, self._lot, self._member
         free = free_at(*place) - self._past.card.barred
         return max(count if free == loose_at(*place) else min(count, free), 0)
-
-    def _implied_at(self, at_ms: int) -> int:
-        """Returns how much was drawn on deliveries at `at_ms`, and has not been confirmed."""
-        return sum([it.implied for it in self._past.card.lines if it.at_ms == at_ms])
 
     def _improve_all(self) -> None:
         for draw in self._past.card.draws:
@@ -170,15 +160,14 @@ class _Review:
     def _improve(self, draw: Draw) -> None:
         """Replaces a draw, as far as a more likely source had the goods."""
         at_ms, container = draw.at_ms, draw.container
-        count = draw.count if container else min(draw.count, self._implied_at(at_ms))
-        if count <= 0 or draw not in self._past.card.draws:
+        if draw not in self._past.card.draws:
             return
         kind = self._past.source_of(container, at_ms) if container else Source.DELIVERY
         for source in Source:
             if (
                 kind is not None
                 and source < kind
-                and (found := self._past.take(source, at_ms, count))
+                and (found := self._past.take(source, at_ms, draw.count))
             ):
                 self._put_back(draw, found)
                 return

@@ -5,6 +5,7 @@ container or an unpacked item can be shipped, and its contents move with it, alt
 state entries are not updated.
 """
 
+from collections import Counter
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,9 +22,11 @@ from ledger.schema.goods import (
     ShipmentEntry,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.stock import ROUTE_LINES_MAX, ROUTE_LOG, CardLine, RouteLine, RouteLogEntry
 from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.succession import check_not_former
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
@@ -79,7 +82,44 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
     write_shipment(state, number, replace(shipment, shipped=contents, open=contents, items=count))
     for quantity in loose.contents():
         write_loose(state, number, quantity.item_class, quantity.amount)
+    log_route(context, shipment, loose, 1)
     context.shipment = number
+
+
+def log_route(context: EventContext, shipment: ShipmentEntry, loose: Tally, sign: int) -> None:
+    """Notes that the event sends the unpacked amounts `loose` on the route of `shipment`, or takes
+    them back if `sign` is -1. Dates the route's voidings again on the sender's stock card."""
+    for lot, count in loose.amounts.items():
+        key = context.state, in_transit(shipment.sender, shipment.receiver), lot
+        lines = (ROUTE_LOG.get(*key) or RouteLogEntry(())).lines
+        sent = Counter({it.at_ms: it.sent for it in lines})
+        before = _backdated(sent)
+        sent[context.action.event_time_ms] += sign * count
+        if abs(sent[context.action.event_time_ms]) > 4 * LOT_MILLIONTHS_MAX:
+            raise Rejected("supply.amount_too_large", "quantities")
+        changes = _backdated(sent)
+        changes.subtract(before)
+        for at_ms, change in changes.items():
+            if change:
+                context.note(shipment.sender, lot, CardLine(at_ms, change))
+        lines = tuple([RouteLine(*it) for it in sorted(sent.items()) if it[1]])
+        ROUTE_LOG.put(*key, entry=RouteLogEntry(lines[-ROUTE_LINES_MAX:]) if lines else None)
+
+
+def _backdated(sent: Counter[int]) -> Counter[int]:
+    """Returns the changes in stock, by time, that move each voiding to the latest shippings before
+    it. `sent` has the amounts by time, and those of voidings are negative."""
+    changes, shippings = Counter[int](), list[tuple[int, int]]()
+    for at_ms, count in sorted(sent.items()):
+        if count > 0:
+            shippings.append((at_ms, count))
+        while shippings and (left := changes[at_ms] - count) > 0:
+            shipped_ms, shipped = shippings.pop()
+            changes[shipped_ms] += min(left, shipped)
+            changes[at_ms] -= min(left, shipped)
+            if shipped > left:
+                shippings.append((shipped_ms, shipped - left))
+    return changes
 
 
 def new_shipment(sender: str, receiver: str, shipped_ms: int, due_ms: int) -> ShipmentEntry:
@@ -135,6 +175,7 @@ def reverse_shipment(context: EventContext, number: int) -> None:
     way = in_transit(shipment.sender, shipment.receiver)
     context.moves.carry(carried, way, context.organization)
     context.moves.move_loose(loose, way, context.organization)
+    log_route(context, shipment, loose, -1)
     for item_class in loose.amounts:
         write_loose(context.state, number, item_class, None)
     write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))

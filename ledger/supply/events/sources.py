@@ -122,10 +122,12 @@ class Sources:
         if not (is_changeable(context, container) and self.was_at_hand(container, at_ms)):
             return None
         moves = context.timeline.after(container, at_ms - 1)
-        if any(it.is_filling and it.at_ms == at_ms for it in moves):
-            # The ward must have these goods, because their earlier return may be waiting.
-            is_dispensed = any(it.status == "dispensed" for it in moves)
-            return None if is_dispensed else Source.PACKING
+        is_packing = any(it.is_filling and it.at_ms == at_ms for it in moves)
+        has_returned = any(it.dispensed < 0 for it in self.card.lines if it.at_ms > at_ms)
+        if (is_packing or has_returned) and any(it.status == "dispensed" for it in moves):
+            return None  # The ward must have these goods, because an earlier return may be waiting.
+        if is_packing:
+            return None if any(it.status == "exported" for it in moves) else Source.PACKING
         had = had_in_stock(context, self._member, container, at_ms)
         return Source.STOCK if had else Source.INCOMING
 

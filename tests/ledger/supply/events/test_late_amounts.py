@@ -604,6 +604,43 @@ def test_a_mishap_gives_the_true_stock_in_every_order(chain: SupplyHarness, text
         assert not faults(chain, lines, list(order), real), order
 
 
+SHIPPINGS = {"8": "H shipping 8 P", "case": "H packing case 8, H shipping case P"}
+
+
+@pytest.mark.parametrize("goods", SHIPPINGS)
+def test_a_backdated_voiding_of_used_goods_creates_no_stock(
+    chain: SupplyHarness, goods: str
+) -> None:
+    text = f"{SHIPPINGS[goods]}, H void_shipping {goods} P, P dispensing 3"
+    *shipping, voiding, use = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*shipping, use, voiding))
+    assert (usable(chain, "hospital"), debtors(chain)) == (7, [])
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in [it.kind for it in found]
+
+
+@pytest.mark.parametrize("goods", SHIPPINGS)
+@pytest.mark.parametrize(
+    "text",
+    [
+        "P dispensing 3, {void}",
+        "{void}, P dispensing 3, P receiving {goods}",
+        "{void}, P receiving {goods}, H shipping 2 W, W shipping 2 P, P dispensing 3",
+        "{void}, P dispensing 2, H inspecting 2 damaged",
+    ],
+)
+def test_a_voiding_cannot_undo_a_receipt_an_earlier_use_or_a_hold(
+    chain: SupplyHarness, goods: str, text: str
+) -> None:
+    text = text.format(void=f"H void_shipping {goods} P", goods=goods)
+    story = begin(chain, f"{SHIPPINGS[goods]}, {text}")
+    *others, voiding = sorted(story, key=lambda it: it[1].step == "void_shipping")
+    assert all(chain.capture(*each).ok for each in others)
+    chain.capture(*voiding)  # The voiding of a received case only joins its history.
+    assert usable(chain, "hospital") <= 2
+    assert not cards.card_of(decoded(chain.state), "pharmacy", lot()).loans
+
+
 def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) -> None:
     text = "H shipping 10 P, H shipping 10 P, H shipping 10 W, P receiving 10, P dispensing 11"
     first, second, elsewhere, receipt, use = begin(chain, text)
