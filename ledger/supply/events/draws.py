@@ -139,9 +139,7 @@ def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int)
     levels = cards.unpacked_levels(context.card(member, lot))
     until_ms = max(context.at_ms, context.now_ms - LATE_MS)
     count = min([count, *(it for at_ms, it in levels.items() if draw.at_ms <= at_ms <= until_ms)])
-    lender = context.state, lot, context.organization
-    # The lender must not trade goods that are on hold for free ones.
-    if count <= 0 or member == context.organization or free_at(*lender) < loose_at(*lender):
+    if count <= 0 or member == context.organization:
         return 0
     lend(context, member, lot, draw, count)
     put_back(context, member, lot, draw, count)
@@ -151,8 +149,9 @@ def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int)
 
 def lend(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:
     """Has the event's member lend `count` to another `member`, in place of a draw."""
-    loans = context.card(member, lot).loans
-    if len(loans) == DRAWS_MAX:
+    loans, lender = context.card(member, lot).loans, (context.state, lot, context.organization)
+    # Lent goods go straight into a container or a shipment, where they would lose their hold.
+    if len(loans) == DRAWS_MAX or free_at(*lender) < min(count, loose_at(*lender)):
         raise overtaken()
     loan = Loan(draw.at_ms, count, context.organization, context.now_ms)
     book_loan(context, (member, lot), loan, (*loans, loan), -count)
