@@ -101,15 +101,10 @@ def yield_to_unpacking(context: EventContext) -> None:
 
 
 def yield_to_voiding(context: EventContext) -> None:
-    """Puts back the receiver's draws on goods that their sender's late voiding needs. A receipt is
-    no guess, and never yields: the sender could otherwise take back what it has delivered."""
+    """Puts back the receiver's draws on unpacked goods that their sender's late voiding needs. A
+    receipt never yields, because the sender could then take back what it has delivered."""
     sender, receiver, action = context.organization, context.action.receiver, context.action
-    if context.rule.effect != "void" or not action.may_wait:
-        return
-    for item in context.named():
-        if DRAWN.get(context.state, item):
-            _yield_container(context, item)
-    if receiver is None or action.parent is not None:
+    if context.rule.effect != "void" or not action.may_wait or receiver is None or action.parent:
         return
     for quantity in action.quantities:
         lot, way = quantity.item_class, in_transit(sender, receiver)
@@ -117,20 +112,6 @@ def yield_to_voiding(context: EventContext) -> None:
         for draw in context.card(receiver, lot).draws[::-1] if short > 0 else ():
             if not draw.container and read_shipment(context.state, draw.shipment).sender == sender:
                 short -= _yield(context, receiver, lot, draw, min(short, draw.count))
-
-
-def _yield_container(context: EventContext, item: str) -> None:
-    """Returns a container to the member's shipment, if only draws have taken it from there."""
-    last, _ = context.timeline.locate(item, context.now_ms)
-    if last is None or (last.effect, last.member) != ("ship", context.organization):
-        return
-    for lot in _drawn_lots(context, item):
-        for draw in context.card(last.holder, lot).draws:
-            if draw.container is not None and draw.at_ms >= last.at_ms:
-                _, around = context.timeline.locate(draw.container, last.at_ms)
-                if item in (draw.container, *around) and is_changeable(context, draw.container):
-                    _yield(context, last.holder, lot, draw, draw.count)
-    close_refilled(context)
 
 
 def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> int:
@@ -189,6 +170,15 @@ def fetch(context: EventContext, member: str, container: str, at_ms: int) -> Non
         )
 
 
+def is_drawn_later(context: EventContext, member: str, container: str) -> bool:
+    """Returns True if a member has draws on a container, all recent and dated after the event."""
+    draws = (
+        it for lot in _drawn_lots(context, container) for it in context.card(member, lot).draws
+    )
+    first_ms = min((it.at_ms for it in draws if it.container == container), default=0)
+    return first_ms > max(context.at_ms, context.now_ms - LATE_MS)
+
+
 def is_changeable(context: EventContext, container: str) -> bool:
     """Returns True if the ledger may change its guesses about what a container holds."""
     found = custody(context, container)
@@ -214,7 +204,7 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
 
 def close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
-    took them from there. If the event has moved them, it must have been stored."""
+    took them from there. The event must have been stored."""
     timeline = context.timeline
     while context.refilled:
         container, _ = context.refilled.popitem()

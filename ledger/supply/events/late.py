@@ -25,7 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.events.draws import drawn_from
+from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
 from ledger.supply.events.handovers import goods_at
@@ -339,7 +339,9 @@ class Late:
         for each in (item, *containers):
             later += self._timeline.openings(each, context.at_ms)
         move = move or self._origin((item, *containers)[-1])
-        if move is None or not later:
+        # A review can deliver a container for a draw without adding to its history.
+        is_drawn = self._effect == "void" and move and is_drawn_later(context, move.holder, item)
+        if move is None or not (later or is_drawn):
             return False
         # A sender can still void, repeat or observe a shipping while the goods are underway.
         is_repeat = self._effect == "ship" and move.holder == context.action.receiver
