@@ -33,6 +33,7 @@ from client.reading import RecordReader
 from client.recall_records import RECALL_RECORDS
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
+from ledger.supply.naming import ANY_GOODS
 from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
@@ -46,7 +47,7 @@ _CAUTIONS: Final = {
     "no_patient": "ask the ward",
 }
 _GAPS: Final = {
-    "behind": "this node is cut off or still catching up; run this command again later",
+    "behind": "this node is cut off, catching up or still capturing events; try again later",
     "predecessor": "a former member's records were not searched; search the systems you took over",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
@@ -80,10 +81,11 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
             "finding patients requires an organization's service wallet",
             fix="use --as with the service wallet that captured the dispensing events",
         )
+    # The gaps come first, so that a capture job which ends meanwhile cannot go unnoticed.
+    recorded, gaps = await _recorded(session, recall)
     search = _Search(session, session.api.reader(), session.products())
     listed = session.api.items(endpoints.DISPENSINGS, recall, organization=member)
     given = await search.results([each async for each in listed], keys, names)
-    recorded, gaps = await _recorded(session, recall)
     aliases = {it for each in recorded for it in (each["patient"], *each["numbers"])}
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
@@ -183,6 +185,7 @@ class _Search:
             "event": number,
             "lot": given["lot"],
             "items": [self.shown.get(each, each) for each in given["items"]],
+            "pieces": given["pieces"],
             "amount": given["amount"],
             "how": _dispensing_kind(event),
             "given_ms": event["event_time_ms"],
@@ -252,9 +255,12 @@ def _record_row(patient: dict[str, Any], record: dict[str, Any]) -> tuple[str, s
 
 def _goods(given: dict[str, Any]) -> list[str]:
     """Lists the serialized items and any amount of a lot in a dispensing event (`given`)."""
-    if given["amount"] is None:
-        return list(given["items"])
-    return [*given["items"], f"{format_amount(given['amount'])} of {given['lot']}"]
+    goods = list(given["items"])
+    if given["amount"] is not None:
+        goods.append(f"{format_amount(given['amount'])} of {given['lot']}")
+    # Unknown items and refilled containers are not named, but their patient still needs a row.
+    lot = "unknown goods" if given["lot"] == ANY_GOODS else given["lot"]
+    return goods or [f"{given['pieces']} of {lot}"]
 
 
 def _dispensing_kind(event: dict[str, Any]) -> str:

@@ -222,3 +222,14 @@ def test_reports_unknown_recalls_and_unsuitable_wallets(cli: SupplyCommands) -> 
         )
         assert error["number"] == code, (recall, member)
     assert json.dumps(error["fix"]).count("service") == 1
+
+
+def test_prints_the_patient_of_a_tote_that_was_refilled_since(cli: SupplyCommands) -> None:
+    member, tote = "hospital-a", names.sscc(7_731, "hospital-a")
+    cli.capture(member, events.packing(member, tote, sold(cli, "PT", 2), AT_MS + 1))
+    give(cli, [tote], "anna")
+    cli.capture(member, events.packing(member, tote, sold(cli, "PU", 1), AT_MS + 3_600_000))
+    recall, file = recalled(cli, "PT"), cli.file("patients.txt", "anna\n")
+    text = cli.output("supply", "recall", "patients", recall, "--patients", file, "--as", member)
+    (row,) = (line for line in text.splitlines() if line.endswith("anna"))
+    assert row.startswith(f"2 of {names.lot(PRODUCT, 'PT')} ")
