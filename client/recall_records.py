@@ -37,8 +37,8 @@ class AffectedPatient(Redacted, frozen=True):
 class AffectedPatients(Redacted, frozen=True):
     """One page of affected patients. `unread` counts the matching records that are missing from
     it, because they are denied to the caller or cannot be read now. `gaps` names the records that
-    were not searched: those in blocks that this node may lack, those of a former member that this
-    one took over, or those that failed to be decrypted or indexed."""
+    were not searched: those in blocks that this node may lack or in queued capture jobs, those of a
+    former member that this one took over, or those that failed to be decrypted or indexed."""
 
     items: tuple[AffectedPatient, ...]
     unread: Unsigned

@@ -37,6 +37,7 @@ CONTEXTS_MAX: Final = 32
 """Maximum number of JSON-LD contexts in effect at any point in a document."""
 PREFIXES_MAX: Final = 256
 
+_GS1_URL: Final = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
 _GS1_CONTEXT: Final = re.compile(
     r"https?://ref\.gs1\.org/standards/epcis/(2\.[0-9]+\.[0-9]+/)?epcis-context\.jsonld\Z"
 )
@@ -126,7 +127,7 @@ def parse_document(raw: bytes) -> Document:
 def _from_xml(raw: bytes) -> Document:
     xml = XmlDocument(raw, _RESERVED_PREFIXES, EVENTS_MAX)
     converted: Value = {
-        "@context": ["https://ref.gs1.org/standards/epcis/epcis-context.jsonld"],
+        "@context": [_GS1_URL],
         "type": _DOCUMENT,
         "schemaVersion": "2.0",
         "creationDate": "1970-01-01T00:00:00Z",
@@ -249,7 +250,7 @@ def _events(faults: Faults, listed: list[tuple[Value, str]], outer: _Context) ->
 
 def _require_gs1(faults: Faults, context: _Context) -> None:
     if not context.has_gs1:
-        faults.add("epcis.context", "/@context", "the GS1 EPCIS context is required")
+        faults.add("epcis.context", "/@context", f"the GS1 EPCIS context is required: {_GS1_URL}")
 
 
 def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Context) -> _Context:

@@ -125,7 +125,9 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
     caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
-    gaps: list[RecordGap] = [] if app[CHAIN].can_commit() else ["behind"]
+    await app[SUPPLY].load()
+    is_current = app[CHAIN].can_commit() and not app[SUPPLY].captures.untried
+    gaps: list[RecordGap] = [] if is_current else ["behind"]
     page = await affected_patients(
         Context(app[RESOURCES], caller),
         recall,

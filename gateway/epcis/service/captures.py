@@ -95,6 +95,8 @@ class Captures:
         """The memory that each caller's unfinished capture jobs may use."""
         self.grace_ms = grace_ms
         self.waiting = WaitingEvents()
+        self.untried: dict[bytes, set[str]] = {}
+        """The jobs with events that have had no attempt yet, and the items that each dispenses."""
         self._has_waiting = asyncio.Event()
         self._claims = Claims()
         self._numbers = count(1)
@@ -109,6 +111,7 @@ class Captures:
                     self.waiting.put(await self._batch(progress, events), wait)
                 continue
             self._quota.take((job.caller,), _size(job))
+            self.untried[job.id] = await self._used_up_by(job)
             self._queue.put_nowait(job)
 
     async def capture(
@@ -176,6 +179,7 @@ class Captures:
         job = self._new_job(caller, term, behaviour, events)
         if earlier := await self._resent(job):
             return earlier
+        used_up = await self._used_up_by(job)
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
@@ -184,8 +188,13 @@ class Captures:
         except BaseException:
             self._quota.give_back((job.caller,), _size(job))
             raise
+        self.untried[job.id] = used_up
         self._queue.put_nowait(job)
         return job
+
+    async def _used_up_by(self, job: Job) -> set[str]:
+        doses = [each for each in job.to_do if each.tags and each.binding]
+        return (await self._batch(Progress(job), doses)).used_up if doses else set()
 
     def _new_job(
         self, caller: bytes, term: int, behaviour: Behaviour, events: tuple[PlannedEvent, ...]
@@ -233,6 +242,7 @@ class Captures:
             for events in job.batches:
                 batch = await self._batch(progress, events)
                 await _with_retries(partial(self._advance, batch))
+            del self.untried[job.id]
             progress.is_tried = True
             progress.job = replace(progress.job, to_do=())
             await self._save(progress)

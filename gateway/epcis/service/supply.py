@@ -124,12 +124,13 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
-    async def waiting_dispensings(self, member: str) -> set[str]:
-        """Returns the items whose dispensing by `member` waits here. Raises `Busy` like `load`."""
+    async def waiting_dispensings(self, member: str) -> list[set[str]]:
+        """Returns the items whose dispensing by `member` waits here, in several sets, because
+        merging those of large jobs would slow down each scan. Raises `Busy` like `load`."""
         if member != self._chain.member:
-            return set()
+            return []
         await self.load()
-        return self.captures.waiting.given()
+        return [self.captures.waiting.given(), *self.captures.untried.values()]
 
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):

@@ -86,6 +86,8 @@ class Batch:
         """The time of the first event about each item. Amounts add up in any order."""
         self.given: set[str] = set()
         """The ledger's names for the items that go to patients."""
+        self.used_up: set[str] = set()
+        """Those of `given` of which nothing is left for another patient."""
         self.filled: set[str] = set()
         """The ledger's names for the containers that get new contents."""
         self.declarations: list[PlannedEvent] = []
@@ -106,6 +108,8 @@ class Batch:
                 self.items.setdefault(name, event.event_time_ms)
                 if is_dose:
                     self.given.add(name)
+                if is_dose and rule_of(outline).effect == "finish":
+                    self.used_up.add(name)
                 if each is event.parent and rule_of(outline).effect == "pack":
                     self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number

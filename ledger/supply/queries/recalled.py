@@ -4,7 +4,7 @@ All recall figures come from here. They are read from the stock totals per lot a
 dispensing events, so the cost depends on the number of lots and members rather than packs.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, Literal, NamedTuple, get_args
 
@@ -26,6 +26,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, NO_PATIENT, UNITS_MAX
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
+from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
@@ -41,7 +42,8 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
-from ledger.supply.timeline import Timeline, time_of
+from ledger.supply.queries.trace import ActionAt
+from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
@@ -445,6 +447,40 @@ def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEn
     following = islice(indexed(state, index, lot, member, twin.number - 1), 1)
     is_listed = twin.number in dict(following)
     return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
+
+
+def unapplied_dispensing(
+    state: StateReader, member: str, names: Sequence[str], action_at: ActionAt
+) -> EventEntry | None:
+    """Returns the recording of a dispensing that `member` still has to send again, if there is one.
+
+    `names` are an item and its containers. A later return or packing of any of them shows that the
+    goods came back. Partial dispensings and those of final requests do not count.
+    """
+    for name in names:
+        for number, _ in _rows(state, DISPENSING, name, member):
+            found = event(state, number)
+            assert found is not None, "an indexed event is missing from the state"
+            is_open = found.error is None and not is_replaced(state, found)
+            if is_open and rule_of(found).status in TO_PATIENTS:
+                action = action_at(found.transaction, found.action_index)
+                if action and action.may_wait and not _came_back(state, names, found):
+                    return found
+    return None
+
+
+def _came_back(state: StateReader, names: Sequence[str], given: EventEntry) -> bool:
+    view = decoded(state)
+    for name in names:
+        entry = ITEM.get(view, name)
+        for number in latest(view, name, entry.history, LOOK_BACK_MAX) if entry else ():
+            it = event(state, number)
+            if it is None or it.organization != given.organization or not is_effective(it):
+                continue
+            is_back = it.disposition == RETURNED or rule_of(it).effect == "pack"
+            if is_back and it.event_time_ms > given.event_time_ms:
+                return True
+    return False
 
 
 def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:

@@ -150,20 +150,21 @@ async def get_verdict(call: Call) -> Verdict:
     is_current = call.backend.can_commit()
     member, waiting = call.authenticated.member, call.api.waiting_dispensings
     # Read before the state, so that a dispensing which stops waiting is in one of the two.
-    given_out = await waiting(member) if waiting else set()
+    given_out = await waiting(member) if waiting else []
 
     def serial_key(gtin: str) -> bytes | None:
         # Only the gateway's own staff have this scope, and they can query serial numbers anyway.
         return call.api.serial_key(gtin) if call.may(Scope.EPCIS_QUERY) else None
 
     def read(state: StateSnapshot) -> Verdict:
-        examiner = Examiner(state, member, call.next_block_ms(state), serial_key, given_out)
+        now_ms, action_at = call.next_block_ms(state), actions_of(call.backend.store)
+        examiner = Examiner(state, member, now_ms, serial_key, action_at, given_out)
         found = examiner.examine(label)
         step = examiner.next_step(label, found)
         unmeasured = (
             found.name is not None
             and quality.temperature_range(state, found.name) is not None
-            and is_unmeasured(state, found.name, actions_of(call.backend.store))
+            and is_unmeasured(state, found.name, action_at)
         )
         return Verdict(
             label.name,

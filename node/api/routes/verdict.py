@@ -24,7 +24,9 @@ from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.inventory import inventory_of
+from ledger.supply.queries.recalled import unapplied_dispensing
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
+from ledger.supply.queries.trace import ActionAt
 
 STEPS: Final[Mapping[StepCode, str]] = {
     "report": "lock the goods away, do not send them back, and tell your quality officer now",
@@ -116,13 +118,14 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 class Examiner:
     """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
     which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable.
-    `waiting` has the items whose dispensing waits in the organization's gateway."""
+    `waiting` has sets of items whose dispensing waits in the organization's gateway."""
 
     state: StateReader
     organization: str
     now_ms: int
     serial_key: Callable[[str], bytes | None]
-    waiting: Container[str] = ()
+    action_at: ActionAt
+    waiting: Sequence[Container[str]] = ()
 
     def examine(self, label: Scanned) -> Examined:
         """Compares the label of a pack, or of goods without serial numbers, with the ledger."""
@@ -137,10 +140,11 @@ class Examiner:
             return Examined((self._unknown(label),))
         reasons = tuple(dict.fromkeys((*found.reasons, *self._reasons_inside(found))))
         problems = self._problems(found, reasons)
-        findings = (*self._label_findings(label, found), *self._ledger_findings(name, problems))
-        if any(each in self.waiting for each in (name, *found.custody.containers)):
-            message = "your site has already dispensed the pack, and that event is still waiting"
-            findings = (Finding("waiting", message, self.organization), *findings)
+        findings = (
+            *self._given_out(found),
+            *self._label_findings(label, found),
+            *self._ledger_findings(name, problems),
+        )
         amendment = None if found.lot is None else found.lot.amendment
         vouch = found.custody.entry.vouch
         vouchers = () if vouch is None else (vouch.member,)
@@ -163,6 +167,18 @@ class Examiner:
         is_ours = finding.organization == self.organization
         # A pack that was dispensed or destroyed elsewhere cannot be here, unless it is a copy.
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
+
+    def _given_out(self, found: ItemSummary) -> Iterator[Finding]:
+        """Describes the organization's own dispensing of a pack, if it has not taken effect."""
+        member, names = self.organization, (found.custody.item, *found.custody.containers)
+        message = "your site has already dispensed the pack"
+        if any(name in each for each in self.waiting for name in names):
+            yield Finding("waiting", f"{message}, and that event is still waiting", member)
+        elif found.custody.status == "active" and (
+            given := unapplied_dispensing(self.state, member, names, self.action_at)
+        ):
+            message += ", but that event was only recorded: send it again, or declare it an error"
+            yield Finding("dispensed", message, member, given.recorded_ms)
 
     def _ledger_name(self, label: Scanned) -> str | None:
         """Returns the ledger's identifier for the pack with the scanned `label`, or None if the

@@ -152,7 +152,7 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
-    waiting_dispensings: Callable[[str], Awaitable[set[str]]] | None = None
+    waiting_dispensings: Callable[[str], Awaitable[list[set[str]]]] | None = None
     """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
     recorded_goods: dict[str, Recorded] = field(default_factory=dict)
     """Compares recalls with medical records, for the member whose gateway this node runs."""

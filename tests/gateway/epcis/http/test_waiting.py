@@ -22,6 +22,7 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 LOT = names.lot(PRODUCT, "L1")
 ONE, TWO, THREE = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
 DECLARED = {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
+PARTLY = {"action": "OBSERVE", "disposition": "partially_dispensed"}
 
 
 async def make(market: Market) -> None:
@@ -353,3 +354,69 @@ async def test_job_shows_its_progress_while_it_drains(market: Market) -> None:
         draining = asyncio.create_task(captures.retry(batches))
         await async_until(has_progressed)
     await draining
+
+
+async def findings(market: Market, pack: str) -> list[str]:
+    return [each["code"] for each in (await read(market, "supply/verdict", code=pack))["findings"]]
+
+
+@pytest.mark.parametrize("ending", ["withdrawn", "accepted and reversed", "returned", "repacked"])
+@pytest.mark.parametrize("is_in_tote", [False, True])
+async def test_scanner_rejects_a_pack_whose_dispensing_no_longer_waits(
+    market: Market, is_in_tote: bool, ending: str
+) -> None:
+    await make(market)
+    goods = names.sscc(1) if is_in_tote else ONE
+    if is_in_tote:
+        await market.a.captured(events.packing("manufacturer", goods, [ONE], AT_MS))
+    await give(market, "Ann", given(goods))
+    await give(market, "Bob", given(TWO) | PARTLY)
+    await market.pass_grace_period()
+    await ship(market, goods, TWO)
+    receipt = events.receiving(B, [goods], AT_MS + 2)
+    await market.b.captured(receipt)
+    assert [await findings(market, each) for each in (ONE, TWO)] == [["dispensed"], []]
+
+    if ending == "returned":
+        returned = events.receiving(B, [goods], AT_MS + 4) | {"disposition": "returned"}
+        await market.b.post("/events", document(returned), headers={"Medlock-Final": "true"})
+    elif ending == "repacked":
+        await market.b.captured(events.packing(B, names.sscc(2, B), [goods], AT_MS + 4))
+    else:
+        if ending != "withdrawn":
+            assert (await give(market, "Ann", given(goods))).status == 201
+        await give(market, "Ann", given(goods) | DECLARED)
+    assert await findings(market, ONE) == []
+
+
+async def test_scanner_rejects_a_pack_whose_job_waits_for_a_quorum(
+    market: Market, tmp_path: Path
+) -> None:
+    await make(market)
+    await ship(market, ONE, TWO)
+    harness, sent = market.harness, document(given(ONE), given(TWO) | PARTLY)
+    harness.b.solo.is_ready = False
+    job = await market.b.post("/capture", sent, headers={"Medlock-Patient": "Ann"})
+    assert [await findings(market, each) for each in (ONE, TWO)] == [["waiting"], []]
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        assert await findings(market, ONE) == ["waiting"]
+        harness.b.solo.is_ready = True
+        assert await errors(market, job) == []
+        assert await findings(market, ONE) == ["dispensed"]
+
+
+async def test_recall_warns_while_a_job_has_untried_events(market: Market) -> None:
+    await make(market)
+    path = f"recalls/{await market.recall(LOT)}/records"
+    # The claim delays the job, as a long job of the same caller would.
+    async with market.b.hospital.gateway.supply.captures._claims.claimed([ONE]):
+        await market.b.post("/capture", document(given(ONE)), headers={"Medlock-Patient": "Ann"})
+        assert (await read(market, path))["gaps"] == ["behind"]
+
+    async def is_complete() -> bool:
+        return not (await read(market, path))["gaps"]
+
+    await async_until(is_complete)

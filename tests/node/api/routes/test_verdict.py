@@ -69,7 +69,7 @@ def after(steps: list[str]) -> SupplyHarness:
 
 
 def examine(chain: SupplyHarness, who: str, name: str) -> Examined:
-    examiner = Examiner(chain.state, who, chain.timestamp_ms, lambda _: None)
+    examiner = Examiner(chain.state, who, chain.timestamp_ms, lambda _: None, lambda *_: None)
     return examiner.examine(scan(name, 2026))
 
 
