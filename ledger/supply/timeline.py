@@ -100,6 +100,7 @@ class Timeline:
         self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
+        self._uses: dict[tuple[str, int], int] = {}
         self._cut: set[str] = set()
         self._depth = 0
         self._reads = 0
@@ -109,6 +110,7 @@ class Timeline:
         self._moves.clear()
         self._emptyings.clear()
         self._places.clear()
+        self._uses.clear()
         self._reads = 0
 
     def after(self, item: str, at_ms: int) -> list[Move]:
@@ -173,13 +175,15 @@ class Timeline:
 
     def is_bridged(self, item: str, number: int) -> bool:
         """Returns True if other members' events lead from the late shipping `number` to the next
-        move of `item` that is the sender's own, or that arrived before the shipping."""
+        move of `item` that is the sender's own, or that arrived before the shipping. After a late
+        voiding, the sender's own events are part of the way."""
         moves = self._moves_of(item)
         sent = next((it for it in moves if it.number == number), None)
         if sent is None:
             return False
         for move in moves:
-            if move > sent and (move.member == sent.member or move.number < number):
+            is_own = move.member == sent.member and sent.effect == "ship"
+            if move > sent and (is_own or move.number < number):
                 last, _ = self.locate(item, move.at_ms - 1)
                 if move.effect == "void" and last == sent:
                     return True
@@ -213,6 +217,21 @@ class Timeline:
             is_effective(it) and time_of(it) > at_ms and matches(it) for it in events
         )
 
+    def is_named_by_others(self, item: str, member: str, at_ms: int) -> bool:
+        """Returns True if anyone but `member` has, or may have, named `item` after `at_ms`. So that
+        postdating hides no scan, its later holders' events since its last move count too."""
+        entry, (start, _) = ITEM.get(self._state, item), self.since_applied(item)
+        if entry is None or start is None or item in self._cut:
+            return True
+        holders, first = self.holders(item, at_ms), start.number + bool(start.container)
+        for number in latest(self._state, item, entry.history, LOOK_BACK_MAX):
+            event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
+            if event and event.organization != member and not (remark and remark.kind == "unnamed"):
+                is_since = number >= first and event.organization in holders
+                if is_since or time_of(event) > at_ms:
+                    return True
+        return False
+
     def contents(self, container: str, at_ms: int) -> list[str] | None:
         """Returns the items that were directly in `container` at `at_ms`, or None if some may have
         been packed too many events ago."""
@@ -229,6 +248,15 @@ class Timeline:
         if not is_complete:
             return None
         return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]
+
+    def contents_since(self, container: str, at_ms: int) -> list[str]:
+        """Returns the items that are known to have been directly in `container` since `at_ms`."""
+        found = dict.fromkeys(self.contents(container, at_ms) or ())
+        for move in self.after(container, at_ms):
+            if move.is_filling and (listed := PACKED_ITEMS.get(self._state, move.number)):
+                self._count_reads(len(listed.items))
+                found |= dict.fromkeys(listed.items)
+        return list(found)
 
     def packed_before(self, container: str, at_ms: int) -> list[str]:
         """Returns the items that may have been directly in `container` at `at_ms`. Unlike
@@ -313,10 +341,28 @@ class Timeline:
         self.emptyings(container)
         return self._refills[container]
 
-    def returns_after(self, container: str, at_ms: int) -> int:
-        """Returns how often `container` was dispensed and then returned after `at_ms`."""
-        pairs = pairwise(self.after(container, at_ms))
-        return sum([left.status == "dispensed" and back.is_return for left, back in pairs])
+    def uses(self, item: str, at_ms: int, levels: int = NESTED_LEVELS_MAX) -> int:
+        """Returns how often `item` had been partly dispensed, or had come back from a ward, by
+        `at_ms`. An item has at least the uses of each container that it was in."""
+        if (item, at_ms) not in self._uses:
+            moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
+            self._count_reads(len(moves) // _STEPS_PER_READ)
+            count, last = 0, None
+            for move in (*moves, None):
+                until_ms = move.at_ms if move else at_ms
+                place, around = self.follow(last, until_ms) if last else (None, [])
+                if place and last and last.container and levels:
+                    left_ms = until_ms if around else place.at_ms
+                    if around and not (move and move.effect == "unpack"):
+                        opened = (it.at_ms for it in self.openings(item, last.at_ms))
+                        left_ms = min([left_ms, *opened])
+                    count = max(count, self.uses(last.container, left_ms, levels - 1))
+                if move is not None:
+                    is_back = move.is_return and place is not None and place.status == "dispensed"
+                    count += is_back or move.effect == "use"
+                    last = last if around and move.is_rescan and not is_back else move
+            self._uses[item, at_ms] = count
+        return self._uses[item, at_ms]
 
     def _is_late_emptying(self, number: int, container: str) -> bool:
         remark = REMARK.get(self._state, number, container)

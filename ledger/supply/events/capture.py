@@ -121,7 +121,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     context.timeline.refresh()
     refills.rearrange(context)
     settling.settle(context)
-    refills.pass_on_uses(context)
+    refills.recount_uses(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context)

@@ -110,6 +110,7 @@ class EventContext:
         "posted",
         "refilled",
         "request",
+        "revived",
         "rule",
         "shipment",
         "skipped",
@@ -144,6 +145,8 @@ class EventContext:
         """The container that a late event fills or empties, if it has moved on since."""
         self.corrected: dict[str, Tally] = {}
         """What each member gains or loses because the event is late."""
+        self.revived = Tally()
+        """The goods that the event shows not to have been sold, used or destroyed after all."""
         self.handed: defaultdict[Move, Tally] = defaultdict(Tally)
         """How the event changes the goods that other events sold or used inside containers."""
         self.enclosed: defaultdict[Move, Tally] = defaultdict(Tally)

@@ -12,6 +12,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.dispensings import bounded
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.fillings import amounts_at
+from ledger.supply.events.picking import custody
 from ledger.supply.events.transforming import add_inputs
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.tallies import Tally
@@ -22,18 +23,21 @@ _ENTRY_COST: Final = 4
 
 
 def goods_at(
-    context: EventContext, item: str, at_ms: int, levels: int = NESTED_LEVELS_MAX
+    context: EventContext, item: str, at_ms: int, levels: int = NESTED_LEVELS_MAX, outside: str = ""
 ) -> tuple[Content, ...]:
     """Returns an item and what it contained at `at_ms`, by lot. If its history is too long to tell,
-    the result includes `ANY_GOODS`."""
+    the result includes `ANY_GOODS`. With `outside`, it omits the goods still in that container."""
     entry, goods = context.known(item), Tally()
     if entry.contains and levels:
         goods, items = amounts_at(context, item, at_ms), context.timeline.contents(item, at_ms)
         if items is None:
             goods.count(ANY_GOODS)
         for each in items or ():
-            goods.add(goods_at(context, each, at_ms, levels - 1))
-    if entry.lot:
+            goods.add(goods_at(context, each, at_ms, levels - 1, outside))
+        for content in context.container(item).contents if item == outside else ():
+            if content.amount is not None:
+                goods.amounts.pop(content.item_class, None)
+    if entry.lot and not (outside and outside in (item, *custody(context, item).containers)):
         goods.count(entry.lot)
     return bounded(goods)
 

@@ -67,6 +67,7 @@ class Late:
         self._member = context.organization
         is_use = context.rule.who == "dispenser" or self._effect == "transform"
         self._hands_over = is_use or is_export(context.action)
+        self._is_return = self._effect == "receive" and context.action.disposition == RETURNED
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
 
     def arrange(self) -> None:
@@ -86,8 +87,9 @@ class Late:
         self._find_unsettled()
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
-        for item in filter(self._is_late, items):
-            self._arrange_item(item, items)
+        for item in items:
+            if self._is_late(item) or (self._effect == "void" and self._later_receivers(item)):
+                self._arrange_item(item, items)
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. A report
@@ -108,9 +110,7 @@ class Late:
                 continue
             inside = context.container(item)
             if entry.status != "undone" and max(entry.dated_ms, inside.ahead_ms) > at_ms:
-                known = {entry.lot, *(each.item_class for each in inside.contents)}
-                then = goods_at(context, item, at_ms)
-                context.passed_goods.add(tuple([it for it in then if it.item_class not in known]))
+                context.passed_goods.add(goods_at(context, item, at_ms, outside=item))
 
     def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
         later = self._later(item)
@@ -124,6 +124,10 @@ class Late:
             self._take_back(item)
         elif self._effect == "pack" and self._context.borrowed:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
+        elif self._is_return and self._context.action.may_wait:
+            last, _ = self._timeline.locate(item, self._context.at_ms)
+            if last is not None and last.status != custody(self._context, item).status != "active":
+                raise overtaken()  # The item would come back from its container's later trip.
 
     def _touch(self, item: str) -> None:
         """Has an item settled after the event, like the containers that it was in at the time."""
@@ -136,7 +140,8 @@ class Late:
         is_emptying = self._effect == "unpack" and not (action.items or action.quantities)
         for item in context.named():
             is_moved = self._effect in {"ship", "pack"} and item != self._parent
-            if self._is_late(item) or (is_moved and self._later_receivers(item)):
+            is_overtaken = self._is_return and context.container(item).ahead_ms > context.at_ms
+            if self._is_late(item) or is_overtaken or (is_moved and self._later_receivers(item)):
                 self._touch(item)
             if is_emptying or (self._effect == "ship" and item in context.unsettled):
                 self._touch_contents(item, NESTED_LEVELS_MAX)
@@ -171,6 +176,7 @@ class Late:
                 self._add_to_history(item, -1)
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
+                context.unsettled[item] = None
             elif remark is not None and remark.kind == "emptied":
                 raise Rejected("supply.not_undoable", "event")
             elif remark is not None and remark.kind == "borrowed":
@@ -341,19 +347,19 @@ class Late:
         move = move or self._origin((item, *containers)[-1])
         # A review can deliver a container for a draw without adding to its history.
         is_drawn = self._effect == "void" and move and is_drawn_later(context, move.holder, item)
+        if move is not None and self._effect == "void" and self._later_receivers(item):
+            later.append(move)  # The receipt of its contents has delivered the container.
         if move is None or not (later or is_drawn):
             return False
         # A sender can still void, repeat or observe a shipping while the goods are underway.
         is_repeat = self._effect == "ship" and move.holder == context.action.receiver
         is_repeat = is_repeat and not (containers or context.action.quantities)
-        is_sending = (move.effect, move.member) == ("ship", self._member)
-        is_sending = is_sending and (is_repeat or context.rule.who in {"sender", "party"})
-        if move.holder != self._member and not is_sending:
+        is_sender = is_repeat or context.rule.who in {"sender", "party"}
+        if move.holder != self._member and not (is_sender and self._is_sending(item)):
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
             return False
-        is_return = self._effect == "receive" and context.action.disposition == RETURNED
-        if is_return:  # Goods cannot come back twice at the same moment.
+        if self._is_return:  # Goods cannot come back twice at the same moment.
             return not (move.is_return and move.at_ms == context.at_ms)
         if self._effect == "pack" and item == self._parent and not containers:
             # A tote that was sold or used may have come back empty.
@@ -422,20 +428,26 @@ class Late:
         return bool(goods) != (context.rule.status == "decommissioned")
 
     def _bridge_gap(self, item: str, later: list[Move]) -> None:
-        """Handles an event that an item's `later` moves cannot follow. A shipping may begin a round
-        trip whose other events all wait for it, so it joins the history. Since it may as well be
-        that of a copy, it raises an alert until the trip is complete."""
+        """Handles an event that an item's `later` moves cannot follow. A shipping or voiding may
+        begin a trip whose other events all wait for it, so it joins the history. Since it may as
+        well concern a copy, it raises an alert until the trip is complete."""
         context, action = self._context, self._context.action
         is_shipping = self._effect == "ship" and not is_export(action) and not action.vouched
         is_repeat = later[0].holder == action.receiver
         # If the item never left, `_check_order` can still apply the shipping to it.
         is_here = self._has(item) and custody(context, item).status == "active"
         has_left = not is_here or any(each.member != self._member for each in later)
-        if is_shipping and action.may_wait and has_left and not is_repeat:
+        is_voiding = self._effect == "void" and self._is_sending(item) and not action.vouched
+        if action.may_wait and (is_voiding or (is_shipping and has_left and not is_repeat)):
             self._pass_over(item)
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
         else:
             self._check_order(item)
+
+    def _is_sending(self, item: str) -> bool:
+        """Returns True if the item was in one of the member's shipments at the event's time."""
+        last, _ = self._timeline.locate(item, self._context.at_ms)
+        return last is not None and (last.effect, last.member) == ("ship", self._member)
 
     def _check_order(self, item: str) -> None:
         """Rejects an event that does not fit into an item's history, for as long as it can wait.
@@ -466,7 +478,8 @@ class Late:
         last = self._timeline.locate(item, context.at_ms)[0] or self._origin(item)
         if last is None and not is_emptying:
             return False  # Nothing happens to an item before it is made, so a clock is wrong.
-        later = [it for it in self._later(item) if not (it.is_filling and self._effect == "pack")]
+        may_fill = self._effect == "pack" and last is not None and last.status == "active"
+        later = [it for it in self._later(item) if not (it.is_filling and may_fill)]
         found = custody(context, item)
         later += [it for it in self._later(found.outermost) if it.holder != self._member]
         return bool(later) and may_hold(context.state, found.outer, self._member)
@@ -503,13 +516,10 @@ class Late:
             pick(context, source.packed.container, [item])
         relocate(context, item, source._replace(packed=None), Place(self._member))
         # The item did not go to a ward with its containers, so it is not used.
-        entry, (_, around) = context.known(item), self._timeline.locate(item, context.at_ms)
-        trips = sum(
-            [
-                self._timeline.returns_after(it, context.at_ms)
-                for it in dict.fromkeys((*around, *found.containers))
-            ]
-        )
+        entry, uses = context.known(item), self._timeline.uses
+        trips = uses(item, context.now_ms) - uses(item, context.at_ms) if entry.uses else 0
+        if trips:
+            context.tally(item, entry, context.revived)
         context.write(item, replace(entry, uses=max(entry.uses - trips, 0)))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
 
@@ -518,7 +528,7 @@ class Late:
         context = self._context
         self._spare_seen(item)
         is_away = custody(context, item).custodian != self._member
-        if is_away and self._timeline.is_observed(item, context.at_ms):
+        if is_away and self._timeline.is_observed(item, context.at_ms) and self._is_named(item):
             raise overtaken()
 
     def _spare_seen(self, item: str) -> None:
@@ -526,15 +536,18 @@ class Late:
         the contents that such a member has received."""
         context, found = self._context, custody(self._context, item)
         entry = found.entry
-        seen_ms = context.container(item).scanned_ms if entry.contains else entry.dated_ms
+        inside, seen_ms = context.container(item), entry.dated_ms
+        if entry.contains:
+            seen_ms = max([inside.scanned_ms, *(it.at_ms for it in inside.receipts)])
         if not (entry.contains or entry.packed):
             # An emptying also dates a pack, but only a scan dates its container too.
             _, containers = self._timeline.locate(item, context.at_ms)
             seen_ms = min([seen_ms, *(context.container(it).scanned_ms for it in containers[:1])])
         if seen_ms > context.at_ms and not may_hold(context.state, found.outer, self._member):
-            if not entry.contains:
+            if entry.contains:
+                self._leave_received(item, item)
+            elif self._is_named(item):
                 raise overtaken()
-            self._leave_received(item, item)
 
     def _leave_received(self, container: str, outer: str) -> None:
         """Moves what was received after the event out of `container`, to where `outer` is."""
@@ -565,7 +578,10 @@ class Late:
         at_ms = self._context.at_ms
         moved_ms = max([at_ms, *(each.at_ms for each in later)])
         is_dated = self._context.known(item).dated_ms > moved_ms
-        return is_dated or self._timeline.is_observed(item, at_ms)
+        return (is_dated or self._timeline.is_observed(item, at_ms)) and self._is_named(item)
+
+    def _is_named(self, item: str) -> bool:
+        return self._timeline.is_named_by_others(item, self._member, self._context.at_ms)
 
     def _remark(self, item: str, entry: RemarkEntry) -> None:
         self._context.is_late = True

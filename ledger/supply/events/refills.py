@@ -4,8 +4,6 @@ A tote that is refilled after its sale or dispensing came back empty, unless a r
 between. Any of these three events can arrive last, and change what the others mean.
 """
 
-from itertools import pairwise
-
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
@@ -14,6 +12,7 @@ from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.late import Late
+from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.events.settling import settle_item
 from ledger.supply.tallies import Tally
@@ -33,32 +32,32 @@ def rearrange(context: EventContext) -> None:
             is_done = refill.number == context.number and _emptied_by(context, tote, refill)
             if not is_done and ending not in was.values():
                 _leave_behind(context, tote, ending, refill)
-                # A return that seemed to come from the ward belongs to a later trip.
-                counted, real = (it.returns_after(tote, 0) for it in (before, context.timeline))
-                entry = context.known(tote)
-                ITEM.put(
-                    context.state,
-                    tote,
-                    entry=replace(entry, uses=max(entry.uses - counted + real, 0)),
-                )
 
 
-def pass_on_uses(context: EventContext) -> None:
-    """Marks what was unpacked from a container after its return from a ward as used, if the stored
-    event has revealed that."""
-    timeline = context.timeline
-    used = [(it, context.now_ms) for it in context.unsettled if context.known(it).uses]
-    for tote, since_ms in used:
-        moves = sorted((*timeline.after(tote, 0), *timeline.openings(tote, 0)))
-        trips = (it for it, back in pairwise(moves) if it.status == "dispensed" and back.is_return)
-        used_ms = min([since_ms, *(it.at_ms for it in trips)])
-        for move in [it for it in moves if it.effect == "unpack" and it.at_ms > used_ms]:
-            for item in timeline.contents(tote, move.at_ms - 1) or ():
-                entry = context.known(item)
-                if not (entry.uses or entry.packed) and entry.custodian == move.member:
-                    entry = replace(entry, uses=1, dated_ms=max(entry.dated_ms, move.at_ms))
-                    ITEM.put(context.state, item, entry=entry)
-                    used.append((item, move.at_ms))
+def recount_uses(context: EventContext) -> None:
+    """Corrects which items count as used, because the stored event may have changed what came back
+    from a ward."""
+    timeline, now_ms = context.timeline, context.now_ms
+    items = dict.fromkeys((*context.unsettled, *context.passed))
+    if not (context.action.declares_error or any(custody(context, it).outer.uses for it in items)):
+        return
+    assert context.state.meter is not None, "only events use goods"
+    for item in (queue := list(items)):
+        entry, real = context.known(item), timeline.uses(item, now_ms)
+        # A use stays unless this event refutes it, since a wrong clock or a flood can hide it.
+        refuted = max(context.timeline_before.uses(item, now_ms) - real, 0) if entry.uses else 0
+        uses = max(entry.uses - refuted, 0 if entry.packed else real)
+        if uses != entry.uses:
+            context.state.meter.spend(ITEM_COST)
+            last, _ = timeline.locate(item, now_ms)
+            dated_ms = max(entry.dated_ms, last.at_ms if last and uses else 0)
+            ITEM.put(context.state, item, entry=replace(entry, uses=uses, dated_ms=dated_ms))
+            if not uses:
+                context.tally(item, entry, context.revived)
+        if entry.contains and (real or refuted):
+            inside = [it for it in timeline.contents_since(item, context.at_ms) if it not in items]
+            items |= dict.fromkeys(inside)
+            queue += inside
 
 
 def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) -> list[str]:

@@ -27,7 +27,7 @@ from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
 from ledger.supply.quality.cold_chain import worst_of
 from ledger.supply.quality.holds import place_hold
-from ledger.supply.quality.roles import classes_in
+from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, Move
 
@@ -72,6 +72,8 @@ def ending_of(context: EventContext, item: str, status: Status, at_ms: int) -> M
     if status not in HANDED_OVER:
         return None
     ending, _ = context.timeline.locate(item, at_ms)
+    if ending is not None and not ending.is_applied and ending.status != status:
+        ending, _ = context.timeline.since_applied(item)  # The item has yet to catch up.
     if ending is None or ending.status != status:
         raise overtaken()  # A recall could not find out who got the goods.
     return ending
@@ -225,12 +227,20 @@ def note_corrections(context: EventContext) -> None:
             ):
                 raise overtaken()
             if change and member != context.organization:
-                key = member, lot, context.organization
-                old = CORRECTED.get(context.state, *key)
-                taken = None if old is None else old.taken
-                if change < 0:
-                    taken = (taken[0] if taken else context.number), context.number
-                CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
+                _alert(context, member, lot, is_loss=change < 0)
+    # No other member can object to such a pack, which may be a copy of the one that was used.
+    for lot in [it for it, count in context.revived.pieces.items() if count > 0]:
+        for told in filter(None, (context.organization, manufacturer_of_class(context.state, lot))):
+            _alert(context, told, lot, is_loss=False)
+
+
+def _alert(context: EventContext, member: str, lot: str, *, is_loss: bool) -> None:
+    key = member, lot, context.organization
+    old = CORRECTED.get(context.state, *key)
+    taken = None if old is None else old.taken
+    if is_loss:
+        taken = (taken[0] if taken else context.number), context.number
+    CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
 
 
 def _location(context: EventContext, place: Place) -> str:
@@ -265,5 +275,7 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: 
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
         write_shipment(state, place.shipment, replace(it, items=it.items + sign * items))
+    if place.custodian == context.organization and (place.ending or place.status == "destroyed"):
+        context.revived.add(moved, -sign)
     if place.ending is not None:
         context.hand_over(place.ending, moved, sign)

@@ -48,7 +48,8 @@ def course_of(context: EventContext, item: str) -> Course | None:
     end, until_ms = start, start.at_ms
     for move in moves:
         before, containers = context.timeline.follow(end, move.at_ms)
-        had = before is not None and before.holder == move.member
+        party = before and (before.member if move.effect == "void" else before.holder)
+        had = party == move.member
         is_possible = before is not None and (before.status == "active" or move.is_return)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)
@@ -87,8 +88,11 @@ def settle(context: EventContext) -> None:
                 entry=known if known and known.rearranged else was,
             )
             context.is_late = True
+        later = context.timeline.after(item, context.at_ms)
+        if not (context.is_late or later) and context.known(item).contains:
+            # A trace must not give goods the observations of a container that they had left.
+            context.is_late = context.timeline.is_observed(item, context.at_ms)
         if packed := context.known(item).packed:
-            later = context.timeline.after(item, context.at_ms)
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
@@ -143,7 +147,7 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     else:
         move_to(context, item, target, shipment=None if found.containers else found.shipment)
     if context.rule.effect == "pack" and found.containers[:1] == (context.borrowed,):
-        # The item may have left before the container's trip to a ward (`refills.pass_on_uses`).
+        # The item may have left before the container's trip to a ward (`refills.recount_uses`).
         ITEM.put(context.state, item, entry=replace(context.known(item), uses=found.entry.uses))
     return SettledEntry(item, found.custodian, found.shipment, found.entry.packed, is_ended)
 

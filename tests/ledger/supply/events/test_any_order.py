@@ -42,6 +42,7 @@ class World:
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
         steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
+        steps += [self._void, self._observe]
         for _ in range(4 * length):
             item = random.choice("aabcKKLP")
             if len(self.lines) >= length:
@@ -54,7 +55,7 @@ class World:
                 else:
                     self._take_return(item)
             elif item in self._holder and not set(PACKS).isdisjoint(self._within(item)):
-                (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3))
+                (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3, 2, 2))
                 if item in self._used:  # Used goods cannot be shipped or packed.
                     step = random.choice([self._dispense, self._empty])
                 if item not in self._retired:
@@ -85,6 +86,15 @@ class World:
         if scanned:  # The receiver scans only the contents, and throws the tote away.
             self._retired.add(item)
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+
+    def _void(self, item: str) -> None:
+        receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
+        self._report(item, "shipping", receiver)
+        self._report(item, "void_shipping", receiver)
+
+    def _observe(self, item: str) -> None:
+        step = self._random.choice(["storing", "inspecting"])
+        self.lines.append(f"{self._holder[item]} {step} {item}")
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
@@ -347,6 +357,57 @@ HISTORIES = {
         0 M packing K a, 1 M shipping K W, 4 W receiving K, 9 W unpacking K a, 6 W shipping a H,
         8 H receiving a, 3 M shipping c W, 5 W receiving c, 7 H shipping a returned M,
         2 M receiving a returned, 10 W packing K c""",
+    "an inspection overtakes an unpacking": """
+        0 M packing K a, 2 M unpacking K a, 1 M inspecting K""",
+    "a destruction overtakes a voiding": """
+        0 M shipping c W, 2 M void_shipping c W, 1 M destroying c""",
+    "a voided shipment arrives by a detour": """
+        0 M packing K b, 1 M shipping K H, 4 M void_shipping K H, 5 M shipping K returned W,
+        6 W receiving K returned, 3 W shipping K returned H, 2 H receiving K returned""",
+    "a voiding is part of a round trip": """
+        0 M shipping c returned W, 2 W receiving c returned, 3 W shipping c H,
+        4 W void_shipping c H, 5 W shipping c returned M, 1 M receiving c returned""",
+    "a refill overtakes a voiding": """
+        0 M packing K a, 1 M shipping K W, 4 W receiving K, 2 W shipping K H, 5 W void_shipping K H,
+        6 W unpacking K a, 3 W packing K a""",
+    "a tote's pallet turns out to have been on a ward": """
+        0 M packing K b, 1 M packing P K, 2 M shipping P H, 3 H receiving P, 6 H dispensing P,
+        4 H receiving P returned, 7 H unpacking P K, 5 H unpacking K b""",
+    "a pack is packed late into a used tote": """
+        0 M packing K a, 9 M packing K b, 1 M shipping K returned H, 5 H receiving K returned,
+        6 H unpacking K a, 4 H dispensing a, 3 H dispensing K, 2 H receiving a returned,
+        7 H receiving K returned, 8 H unpacking K""",
+    "a sold pack seemed to come from a ward": """
+        0 M packing K a, 1 M packing K b, 2 M shipping K H, 6 H receiving K, 7 H unpacking K a,
+        5 H shipping a outside, 3 H dispensing K, 4 H receiving a returned""",
+    "a tote's receipt overtakes its sale and refill": """
+        6 M packing K a, 0 M packing K b, 5 M unpacking K b, 2 M shipping K outside,
+        8 M packing K b, 4 M shipping K H, 7 H receiving K, 3 H shipping K M, 1 M receiving K""",
+    "a sale seemed to include the wrong pack": """
+        0 M packing K a, 4 M unpacking K a, 2 M packing K c, 3 M shipping K outside,
+        5 M receiving K returned, 1 M unpacking K c""",
+    "a tote was sold before its pallet went to a ward": """
+        1 M packing K a, 8 M unpacking K a, 3 M packing K b, 6 M packing P K,
+        7 M shipping P outside, 0 M packing P c, 2 M shipping P H, 9 H receiving P,
+        4 H dispensing P, 5 H receiving P returned""",
+    "a sold tote is packed before its return arrives": """
+        1 M packing K b, 2 M shipping K outside, 4 M receiving K returned, 3 M packing P K,
+        5 M unpacking P K, 0 M packing K a""",
+    "a sender has observed the pack that it kept": """
+        3 M packing K a, 1 M packing K b, 5 M unpacking K a, 2 M shipping K H, 4 H receiving K,
+        0 M storing a""",
+    "an observed pack came without its tote": """
+        0 M packing K a, 1 M packing P K, 7 M unpacking P K, 6 M unpacking K a, 5 M packing P a,
+        2 M shipping P H, 4 H receiving a, 3 H storing a""",
+    "an unpacking overtakes a new tote's trip to a ward": """
+        0 M packing K a, 1 M shipping K returned H, 2 H receiving K returned, 4 H packing L K,
+        5 H dispensing L, 6 H receiving L returned, 3 H unpacking L K""",
+    "a pack returns before its old tote goes to a ward": """
+        0 M packing K a, 1 M packing K b, 2 M shipping K H, 3 H receiving K, 7 H unpacking K a,
+        6 H shipping a outside, 5 H receiving a returned, 4 H dispensing K""",
+    "a pack's receipt seems to deliver a voided tote": """
+        1 M packing K b, 2 M shipping K W, 4 W receiving K, 3 W shipping K M, 6 W void_shipping K M,
+        5 W unpacking K b, 7 W shipping b M, 0 M receiving b""",
 }
 """Each line starts with its place in the order of arrival."""
 

@@ -730,3 +730,56 @@ def test_late_contents_left_with_a_tote_that_came_back_empty(
     assert goods(chain)[:3] == expected
     assert chain.declare(*late) == OK
     assert goods(chain)[:3] == before
+
+
+def alerted(chain: SupplyHarness, kind: str) -> str:
+    """Returns the letters of the members that have an alert of this kind."""
+    return "".join(
+        letter
+        for letter, member in MEMBERS.items()
+        if any(it.kind == kind for it in alerts(chain.state, member, chain.timestamp_ms, 9).alerts)
+    )
+
+
+@pytest.mark.parametrize("lie", ["unpacking case a", "unpacking case", "shipping a outside"])
+@pytest.mark.parametrize(
+    "use",
+    [
+        "administering case",
+        "destroying case",
+        "shipping case outside",
+        "dispensing case, H packing case c",
+        "dispensing case, H receiving case returned",
+    ],
+)
+def test_getting_back_ones_own_used_pack_raises_an_alert(
+    chain: SupplyHarness, use: str, lie: str
+) -> None:
+    story = begin(chain, f"{DELIVERY}, H {lie}, H {use}")
+    late = story.pop(2)
+    assert all(chain.capture(*each).ok for each in story)
+    assert not alerted(chain, "shipment.corrected")
+    assert chain.capture(*late) == OK
+    assert alerted(chain, "shipment.corrected") == "MH"
+
+
+@pytest.mark.parametrize("back", ["a returned", "case returned, H unpacking case"])
+def test_a_pack_is_used_again_if_its_alibi_is_withdrawn(chain: SupplyHarness, back: str) -> None:
+    story = begin(chain, f"{DELIVERY}, H unpacking case a, H dispensing case, H receiving {back}")
+    late = story.pop(2)
+    assert all(chain.capture(*each).ok for each in (*story, late))
+    assert alerted(chain, "shipment.corrected") == "MH"
+    assert chain.declare(*late) == OK
+    assert chain.ship("hospital", "pharmacy", pack("a")).code == "supply.in_use"
+
+
+@pytest.mark.parametrize("cover", ["M shipping c P", "M receiving c", "M packing case c"])
+def test_voiding_a_delivered_shipment_takes_nothing(chain: SupplyHarness, cover: str) -> None:
+    text = f"M shipping c H, M void_shipping c H, {cover}, H receiving c"
+    shipping, (who, voiding), lie, receipt = begin(chain, text)
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    before = goods(chain)
+    assert not chain.capture(who, voiding).ok
+    assert chain.capture(who, replace(voiding, may_wait=True)) == OK
+    chain.capture(*lie)
+    assert (goods(chain), alerted(chain, "shipment.unbacked")) == (before, "MH")
