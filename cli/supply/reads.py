@@ -30,7 +30,7 @@ ALERTS: Final = {
     "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",
     "recall.unclear": "the node cannot check all of this recall: check your stock and patients",
     "shipment.overdue": "the shipment was not received in time",
-    "shipment.corrected": "a sender changed what a container held after shipping it; check it",
+    "shipment.corrected": "a late event changed what a shipped or used container held; check it",
     "shipment.unbacked": "a sender shipped more than it got; ask it for the missing receipt",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",

@@ -65,6 +65,10 @@ class Move(NamedTuple):
         """True if the event packed goods into the item."""
         return self.effect == "pack" and self.container is None
 
+    def allows(self, move: "Move") -> bool:
+        """Returns True if this move leaves the item at the disposal of the member of `move`."""
+        return move.member == self.holder or (move.effect == "void" and move.member == self.member)
+
     def stays_in(self, container: str) -> bool:
         """Returns True if the event may have left the item in `container`."""
         return self.is_rescan or self.is_filling or self.container == container
@@ -185,9 +189,8 @@ class Timeline:
             is_own = move.member == sent.member and sent.effect == "ship"
             if move > sent and (is_own or move.number < number):
                 last, _ = self.locate(item, move.at_ms - 1)
-                if move.effect == "void" and last == sent:
-                    return True
-                return last is not None and last > sent and last.holder == move.member
+                is_next = last and (last > sent or (last == sent and move.effect == "void"))
+                return bool(last and is_next and last.allows(move))
         return False
 
     def is_observed(self, item: str, at_ms: int) -> bool:
@@ -347,7 +350,8 @@ class Timeline:
         if (item, at_ms) not in self._uses:
             moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
             self._count_reads(len(moves) // _STEPS_PER_READ)
-            count, last = 0, None
+            count = 0
+            last: Move | None = None
             for move in (*moves, None):
                 until_ms = move.at_ms if move else at_ms
                 place, around = self.follow(last, until_ms) if last else (None, [])

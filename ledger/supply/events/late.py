@@ -438,6 +438,7 @@ class Late:
         is_here = self._has(item) and custody(context, item).status == "active"
         has_left = not is_here or any(each.member != self._member for each in later)
         is_voiding = self._effect == "void" and self._is_sending(item) and not action.vouched
+        is_voiding = is_voiding and not is_drawn_later(context, later[0].member, item)
         if action.may_wait and (is_voiding or (is_shipping and has_left and not is_repeat)):
             self._pass_over(item)
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))

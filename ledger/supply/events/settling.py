@@ -48,8 +48,7 @@ def course_of(context: EventContext, item: str) -> Course | None:
     end, until_ms = start, start.at_ms
     for move in moves:
         before, containers = context.timeline.follow(end, move.at_ms)
-        party = before and (before.member if move.effect == "void" else before.holder)
-        had = party == move.member
+        had = before is not None and before.allows(move)
         is_possible = before is not None and (before.status == "active" or move.is_return)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)

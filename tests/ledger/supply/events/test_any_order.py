@@ -408,6 +408,9 @@ HISTORIES = {
     "a pack's receipt seems to deliver a voided tote": """
         1 M packing K b, 2 M shipping K W, 4 W receiving K, 3 W shipping K M, 6 W void_shipping K M,
         5 W unpacking K b, 7 W shipping b M, 0 M receiving b""",
+    "two members void their shippings": """
+        0 M shipping a W, 3 M void_shipping a W, 4 M shipping a returned W,
+        5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H, 7 H receiving a""",
 }
 """Each line starts with its place in the order of arrival."""
 
