@@ -237,15 +237,16 @@ def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
 
 def _is_full(context: EventContext, item: str) -> bool:
     """Returns True if a container that the event decommissions has contents, which then go on hold.
-    Unless the event gives a reason, such as theft, it first waits for a late unpacking."""
-    action = context.action
-    if not context.known(item).contains or is_empty(context.container(item)):
-        return False
+    Unless the event gives a reason, such as theft, it waits for a late unpacking or return."""
+    action, entry = context.action, context.known(item)
+    is_full = entry.contains and not is_empty(context.container(item))
     terms = terms_of(action.step, action.disposition, action.conditions)
     reasons = {term for term, verdict in terms if verdict == "hold"}
-    if action.may_wait and reasons <= {"decommissioning", "inactive"}:
-        raise Rejected("supply.not_empty")
-    return True
+    if entry.contains and action.may_wait and reasons <= {"decommissioning", "inactive"}:
+        if is_full:
+            raise Rejected("supply.not_empty")
+        context.check_loose(entry)
+    return is_full
 
 
 def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:

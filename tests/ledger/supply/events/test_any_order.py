@@ -410,7 +410,11 @@ HISTORIES = {
         5 W unpacking K b, 7 W shipping b M, 0 M receiving b""",
     "two members void their shippings": """
         0 M shipping a W, 3 M void_shipping a W, 4 M shipping a returned W,
-        5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H, 7 H receiving a""",
+        5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H,
+        7 H receiving a""",
+    "a tote is discarded before its return arrives": """
+        1 M packing K a, 2 M shipping K W, 5 W receiving K, 7 W shipping K M, 4 M receiving K,
+        6 M unpacking K, 3 M decommissioning K, 0 M shipping a W, 8 W receiving a""",
 }
 """Each line starts with its place in the order of arrival."""
 
