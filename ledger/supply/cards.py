@@ -28,7 +28,7 @@ from ledger.schema.stock import (
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.holdings import NOWHERE, Moves, ended
+from ledger.supply.holdings import NOWHERE, Moves, ended, loose_at
 
 _BLANK: Final = CardEntry(Balance(0, 0, 0, 0, 0, None), (), 0, 0)
 _KEPT: Final[tuple[Status, ...]] = (
@@ -206,7 +206,8 @@ def post(
     if loose < 0 and may_overdraw:
         gain = max(gain, -loose)
     if gain > 0:
-        found = min(gain, card.lost, max(moves.after(state, lot, written_off)[1], 0))
+        there = min(loose_at(state, lot, written_off), moves.after(state, lot, written_off)[1])
+        found = min(gain, card.lost, max(there, 0))
         surplus = gain - found
     else:
         # The loss of goods that are still packed waits until they are unpacked.

@@ -317,7 +317,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The item is in quarantine.",
             (
                 "Wait until the organization that placed the quarantine lifts it, or return the "
-                "item with the EPCIS disposition `returned`."
+                "item with the EPCIS disposition `returned`. If this event happened before you put "
+                "the goods on hold, release them, capture the event again, and hold what is left."
             ),
         ),
         "supply.recalled": Explanation(

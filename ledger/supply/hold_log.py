@@ -2,9 +2,13 @@
 
 A release or a write-off ends only the holds that came before it, whichever is reported first. All
 quantities are in millionths of the lot's unit.
+
+If a member seems to have too little for its holds, the goods that leave it get a *provisional*
+hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
 from collections.abc import Iterable
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -25,8 +29,57 @@ class HoldLog:
         return self._lines[-1].at_ms if self._lines else 0
 
     def held(self, *more: HoldLine) -> int:
-        """Returns the amount that is on hold, or that would be with `more` lines."""
-        return _total(sorted([*self._lines, *more], key=lambda it: it.at_ms))
+        """Returns the amount that is on hold, or that would be with `more` lines. These replace the
+        provisional holds that they have caused."""
+        causes = {it.cause for it in more} - {None}
+        lines = [it for it in self._lines if it.cause not in causes]
+        return _total(sorted([*lines, *more], key=lambda it: it.at_ms))
+
+    def uncovered(self, since_ms: int) -> dict[int, int]:
+        """Returns the most that the provisional holds of each cause must still cover elsewhere.
+        Omits those that no event from `since_ms` on can have changed."""
+        limits = (it for it in self._lines if it.limit is not None and it.at_ms >= since_ms)
+        return {it.cause: self._cut_off(it.cause) for it in limits if it.cause is not None}
+
+    def _cut_off(self, cause: int) -> int:
+        """Returns by how much the holds exceed the limit with `cause`, and the later limits."""
+        held, cut, has_begun = 0, 0, False
+        for line in self._lines:
+            has_begun = has_begun or line.cause == cause
+            held = held if line.cause == cause else max(held + line.change, 0)
+            if line.limit is not None and held > line.limit:
+                cut += held - line.limit if has_begun else 0
+                held = line.limit
+        return cut
+
+    def ended_by(self, line: HoldLine) -> int:
+        """Returns how much a write-off takes off the holds, including those that moved away."""
+        lines = [replace(it, limit=None) for it in self._lines]
+        return _total(lines) - _total(sorted([*lines, line], key=lambda it: it.at_ms))
+
+    def provisional(self) -> list[HoldLine]:
+        """Returns the provisional holds, except those that a release may have been meant for."""
+        latest = takewhile(lambda it: it.change >= 0, reversed(self._lines))
+        return [it for it in latest if it.cause is not None and it.change]
+
+    def reduce(self, line: HoldLine, count: int) -> None:
+        """Takes `count` off a provisional hold."""
+        at = len(self._lines) - 1 - self._lines[::-1].index(line)
+        rest = [replace(line, change=line.change - count)] if count < line.change else []
+        self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
+
+    def detach(self, count: int) -> list[HoldLine]:
+        """Removes and returns provisional holds on up to `count`, which leave with their goods."""
+        parts = []
+        for line in self.provisional():
+            if count <= 0:
+                break
+            before = self.held()
+            self.reduce(line, min(count, line.change))
+            if part := before - self.held():  # Another hold may cover the same goods.
+                parts.append(replace(line, change=part))
+                count -= part
+        return parts
 
     def began_after(self, at_ms: int) -> bool:
         """Returns True if nothing was on hold at `at_ms`."""
@@ -35,6 +88,13 @@ class HoldLog:
     def insert(self, line: HoldLine) -> None:
         """Adds a line as of its time."""
         self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
+
+    def inherit(self, line: HoldLine) -> None:
+        """Adds the hold of goods that come in. It follows every limit, which would cut it off."""
+        if any(it.limit is not None and it.at_ms >= line.at_ms for it in self._lines):
+            self.append(line)
+        else:
+            self.insert(line)
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
@@ -57,7 +117,7 @@ class HoldLog:
             self._save(self._lines, kept=1)
 
     def _save(self, lines: list[HoldLine], kept: int = HOLD_LINES_MAX) -> None:
-        if len(lines) >= kept:
+        if len(lines) > kept or kept == 1:
             old = lines[: len(lines) - kept + 1]
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
         self._lines = lines

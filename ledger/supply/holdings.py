@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
-from ledger.schema.stock import UNNAMED, DoseLine, HoldLine
+from ledger.schema.stock import CARD, HOLD_LINES_MAX, UNNAMED, DoseLine, HoldLine
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
@@ -122,7 +122,7 @@ def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEn
     """Saves the quantity of a lot at a location. If the location is a member's own stock, also
     updates the index of that member's lots."""
     HOLDING.put(state, item_class, location, entry=entry)
-    if parts_of(location)[0] == location:
+    if _is_stock(location):
         STOCKED.put(state, location, item_class, entry=entry)
 
 
@@ -140,6 +140,27 @@ def hold_amount(request: Request, item_class: str, location: str, *, held: bool)
     return entry.held != loose
 
 
+def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> None:
+    """Reduces the provisional holds that events of `member` have caused, wherever their goods are
+    now, to the amount that is `needed` for each cause."""
+    assert state.meter is not None, "only events end provisional holds"
+    prefix = HOLDING.prefix_for(lot)
+    found = {key[len(prefix) :].decode(): it for key, it in state.scan(prefix, HOLDING)}
+    for location, entry in sorted(found.items(), key=lambda it: it[0] == member):
+        state.meter.spend(HOLD_LINES_MAX if entry.held else 1)
+        if entry.held is None:
+            continue
+        log = HoldLog(state, lot, location)
+        for line in log.provisional():
+            if line.cause in needed:
+                kept = min(line.change, needed[line.cause])
+                log.reduce(line, line.change - kept)
+                # Goods that another hold covers too do not count.
+                needed[line.cause] -= min(kept, log.held() - log.held(replace(line, change=0)))
+        held = amount_of(log.held(), entry.held.unit)
+        put_holding(state, lot, location, replace(entry, held=held))
+
+
 def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
     """Adds a `line` to a member's reports about a serialized lot, and updates its stock figure."""
     known = UNNAMED.get(state, member, lot) or NO_DOSES
@@ -149,7 +170,7 @@ def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
 
 def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
     """Takes the packs that a member gave by lot out of its stock figure. Ignores other places."""
-    known = UNNAMED.get(state, member, lot) if parts_of(member)[0] == member else None
+    known = UNNAMED.get(state, member, lot) if _is_stock(member) else None
     if known and (holding := HOLDING.get(state, lot, member)):
         doses = doses_of(known.opening, known.lines)
         unnamed = min(max(doses.issued + doses.added - doses.matched, 0) // PIECE, holding.pieces)
@@ -160,12 +181,14 @@ def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
-    __slots__ = ("_blocked", "_changes", "_holds", "_reports", "_targets", "_units")
+    __slots__ = ("_blocked", "_changes", "_explained", "_holds", "_reports", "_targets", "_units")
 
     def __init__(self) -> None:
         self._changes: dict[tuple[str, str], list[int]] = {}
         self._blocked: list[tuple[str, list[Content], int]] = []
         """The blocked goods that members gain (1) or lose (-1)."""
+        self._explained: dict[tuple[str, str], int] = {}
+        """The unverified goods that the moves replace, by (lot, location)."""
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
@@ -178,7 +201,7 @@ class Moves:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
         without serial numbers must be inside containers (otherwise, see `move_loose`)."""
         for location, sign in ((source, -1), (target, 1)):
-            if tally.blocked and location is not None and parts_of(location)[0] == location:
+            if tally.blocked and location is not None and _is_stock(location):
                 self._blocked.append((location, tally.blocked, sign))
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
@@ -196,7 +219,8 @@ class Moves:
             self._change(item_class, source, 0, -count, 0)
             self._change(item_class, target, 0, count, 0)
             if source is not None and target is not None:
-                self._targets[item_class, source] = target
+                start, end = (source, target) if count > 0 else (target, source)
+                self._targets[item_class, start] = end
 
     def shift(self, lot: str, count: int, unit: str, source: Location, target: str) -> None:
         """Moves `count` millionths of an unpacked amount, or moves them back if it is negative."""
@@ -204,7 +228,9 @@ class Moves:
             self._units.setdefault(lot, unit)
             self._change(lot, source, 0, -count, 0)
             self._change(lot, target, 0, count, 0)
-            if source is not None and parts_of(source)[2] == "decommissioned":
+            if source is NOWHERE and count < 0:
+                self._explained[lot, target] = -count
+            elif source is not None and parts_of(source)[2] == "decommissioned":
                 # Goods that are written off keep their hold, because they may be found again.
                 start, end = (source, target) if count > 0 else (target, source)
                 self._targets.setdefault((lot, start), end)
@@ -224,12 +250,13 @@ class Moves:
         _, count, packed = self._changes.get((lot, location), (0, 0, 0))
         return sums.count + count, sums.count + count - sums.packed - packed
 
-    def hold(self, tally: Tally, location: str, at_ms: int) -> None:
+    def hold(self, tally: Tally, location: str, at_ms: int, cause: int | None = None) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location`. Only a release that is
-        reported from now on, and happened at or after `at_ms`, can end that."""
+        reported from now on, and happened at or after `at_ms`, can end that, unless it is
+        provisional and so has a `cause`."""
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
-            self._holds[item_class, location] = HoldLine(at_ms, count)
+            self._holds[item_class, location] = HoldLine(at_ms, count, cause=cause)
 
     def report(self, tally: Tally, location: str, at_ms: int, sign: int) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
@@ -258,12 +285,13 @@ class Moves:
         change[1] += count
         change[2] += packed
 
-    def write(
+    def write(  # noqa: C901 - one pass over the locations
         self,
         request: Request,
         fields: Mapping[str, str],
         at_ms: int,
         *,
+        cause: int,
         held_too: bool,
         held_first: Callable[[str, str], bool] | None,
     ) -> None:
@@ -272,14 +300,18 @@ class Moves:
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
         can move only if `held_too` is true, and stay on hold at their destination. They are taken
         before the other amounts if `held_first(lot, location)` is true, and otherwise after them.
-        `at_ms` is the time of the moves.
+        `at_ms` is the time of the moves, and `cause` is the number of their event.
         """
         state = request.state
         arrived: dict[tuple[str, str], list[HoldLine]] = {}
         left: dict[tuple[str, str], _Sums] = {}
-        # Iterate in the event's order, so that every node reports the same short lot.
-        for at, (pieces, count, packed) in self._changes.items():
-            if not (pieces or count or packed or at in self._holds or at in self._reports):
+        # The sort is stable, so every node reports the same short lot.
+        for at in sorted(self._changes, key=self._stage):
+            pieces, count, packed = self._changes[at]
+            has_holds = any(
+                at in it for it in (self._holds, self._reports, self._explained, arrived)
+            )
+            if not (pieces or count or packed or has_holds):
                 continue
             sums = left[at] = _sums(HOLDING.get(state, *at))
             loose = sums.count - sums.packed
@@ -289,21 +321,29 @@ class Moves:
             staying, field = sums.count - sums.packed, fields.get(at[0], "quantities")
             if staying < 0:
                 raise Rejected("supply.not_enough", field)
-            is_found = parts_of(at[1])[2] == "decommissioned"
-            if staying < sums.held and not (held_too or is_found):
-                raise Rejected("supply.quarantined", field)
-            if staying != loose or at in self._reports:
-                is_first = is_found or bool(sums.held and held_first and held_first(*at))
-                log = HoldLog(state, *at)
-                since_ms = max(log.last_ms, at_ms)
-                self._log_move(log, at, at_ms, staying - loose, held_first=is_first)
-                gone, sums.held = sums.held - min(log.held(), staying), log.held()
-                if gone > 0 and (target := self._targets.get(at)):
-                    arrived.setdefault((at[0], target), []).append(HoldLine(since_ms, gone))
+            if staying != loose or has_holds:
+                log, target = HoldLog(state, *at), self._targets.get(at)
+                for line in arrived.pop(at, ()):
+                    log.inherit(line)
+                is_found = parts_of(at[1])[2] == "decommissioned"
+                # Goods that a correction packs or lends would lose their hold.
+                sheds = _is_stock(at[1]) and (_is_stock(target) if target else packed > 0)
+                if staying < log.held() and (sheds or not (held_too or is_found)):
+                    raise Rejected("supply.quarantined", field)
+                if target and is_found:
+                    # Held goods are found first, unless a late event takes them away again.
+                    is_first = self.after(state, at[0], target)[1] > loose_at(state, at[0], target)
+                else:
+                    is_first = bool(sums.held and held_first and held_first(*at))
+                limit = _limit(request, at, at_ms, staying, cause)
+                gone = self._log_move(log, at, at_ms, limit, held_first=is_first)
+                sums.held = log.held()
+                if gone and target:
+                    arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
         for at, sums in left.items():
-            held = self._add_holds(state, at, sums, arrived.get(at, []), at_ms)
+            held = self._add_holds(request, at, sums, arrived.get(at, []), at_ms)
             unit = sums.unit or self._units.get(at[0], "")
             after = HoldingEntry(
                 sums.pieces,
@@ -316,20 +356,42 @@ class Moves:
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
 
+    def _stage(self, at: tuple[str, str]) -> int:
+        """Sorts a (lot, location) so that holds can follow goods through a member's stock."""
+        _, count, packed = self._changes[at]
+        return 0 if _is_stock(at[1]) else -1 if count < packed else 1
+
     def _log_move(
-        self, log: HoldLog, at: tuple[str, str], at_ms: int, gain: int, *, held_first: bool
-    ) -> None:
-        """Updates the holds of a (lot, location) whose unpacked amount changes by `gain`."""
-        if gain > 0:
-            log.make_room(at_ms, gain)
+        self, log: HoldLog, at: tuple[str, str], at_ms: int, limit: HoldLine, *, held_first: bool
+    ) -> list[HoldLine]:
+        """Updates the holds of a (lot, location). Returns those that leave with the goods."""
+        since_ms, staying = max(log.last_ms, at_ms), limit.limit or 0
+        gone, taken = [], 0
+        gain = self._changes[at][1] - self._changes[at][2]
+        if (room := gain + self._explained.get(at, 0)) > 0:
+            log.make_room(at_ms, room)
         if at in self._reports:
+            before, taken = log.held(), log.ended_by(self._reports[at])
             log.insert(self._reports[at])
-        elif held_first and (gone := min(log.held(), -gain)) > 0:
-            log.append(HoldLine(at_ms, -gone))
+            taken = max(taken, before - log.held())
+        elif held_first and (count := min(log.held(), -gain)) > 0:
+            # Provisional holds leave last, or ending them would free the damaged goods.
+            firm = max(log.held() - sum([it.change for it in log.provisional()]), 0)
+            gone = log.detach(count - firm)
+            if (taken := count - sum([it.change for it in gone])) > 0:
+                log.append(HoldLine(since_ms, -taken))
+        if taken > 0:
+            gone.append(HoldLine(since_ms, taken))
+        if at in self._targets:
+            gone += log.detach(log.held() - staying)
+            if (excess := log.held() - staying) > 0:
+                log.append(limit)
+                gone.append(HoldLine(since_ms, excess, cause=limit.cause))
+        return gone
 
     def _add_holds(
         self,
-        state: Overlay,
+        request: Request,
         at: tuple[str, str],
         sums: "_Sums",
         arrived: list[HoldLine],
@@ -338,14 +400,28 @@ class Moves:
         """Adds the holds that goods bring to a (lot, location). Returns the amount on hold."""
         if not (sums.held or arrived or at in self._holds):
             return 0
-        log, loose = HoldLog(state, *at), sums.count - sums.packed
+        log, loose = HoldLog(request.state, *at), sums.count - sums.packed
         for line in arrived:
-            log.insert(line)
+            log.inherit(line)
         if at in self._holds:
             log.append(self._holds[at])
         if log.held() > loose:
-            log.append(HoldLine(at_ms, 0, loose))
+            log.append(_limit(request, at, at_ms, loose, None))
         return log.held()
+
+
+def _is_stock(location: str) -> bool:
+    return parts_of(location)[0] == location
+
+
+def _limit(
+    request: Request, at: tuple[str, str], at_ms: int, loose: int, cause: int | None
+) -> HoldLine:
+    """Returns the line that limits the holds of a (lot, location) to its `loose` amount. That is
+    what a member has left after its last movement, which may be later than `at_ms`."""
+    card = CARD.get(request.state, at[1], at[0]) if _is_stock(at[1]) else None
+    last_ms = min(card.lines[-1].at_ms, request.block.timestamp_ms) if card and card.lines else 0
+    return HoldLine(max(at_ms, last_ms), 0, loose, cause if card else None)
 
 
 @dataclass(slots=True)

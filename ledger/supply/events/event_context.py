@@ -101,6 +101,7 @@ class EventContext:
         "is_late",
         "is_report",
         "moves",
+        "net_gains",
         "now_ms",
         "number",
         "onsets",
@@ -147,6 +148,8 @@ class EventContext:
         """What each member gains or loses because the event is late."""
         self.revived = Tally()
         """The goods that the event shows not to have been sold, used or destroyed after all."""
+        self.net_gains = Counter[tuple[str, str]]()
+        """The amounts that the event brings, less what its corrections take, by (member, lot)."""
         self.handed: defaultdict[Move, Tally] = defaultdict(Tally)
         """How the event changes the goods that other events sold or used inside containers."""
         self.enclosed: defaultdict[Move, Tally] = defaultdict(Tally)
@@ -545,6 +548,8 @@ class EventContext:
         `at_ms` dates them, instead of the event's time."""
         for (lot, location), (count, loose) in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
+            if status == "active" and (is_correction or count > 0):
+                self.net_gains[receiver or member, lot] += count
             own = count - self._redated[location].amounts.get(lot, 0)
             if receiver is None and (own or status == "active"):
                 line = self._line(at_ms or self.action.event_time_ms, status, own, loose)
@@ -569,7 +574,14 @@ class EventContext:
         is_shipping = bool(fields) and self.shipment == self.number
         held_too = self._moves_held or (is_shipping and self.onsets.passes_amounts(fields))
         held_first = self._takes_held_first if self._moves_held and not is_correction else None
-        self.moves.write(self.request, fields, self.at_ms, held_too=held_too, held_first=held_first)
+        self.moves.write(
+            self.request,
+            fields,
+            self.at_ms,
+            cause=self.number,
+            held_too=held_too,
+            held_first=held_first,
+        )
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes[lot][location] += count
         for lot, gains in changes.items():

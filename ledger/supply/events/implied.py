@@ -391,7 +391,7 @@ class _Steps:
                 if is_return == returning:
                     arrivals.take(item)
             arrivals.close()
-            lots = [] if returning else quarantined_sources(context)
+            lots = {} if returning else quarantined_sources(context)
             context.settle()
             # The sender's quarantine travels with the goods, as it does in an explicit receipt.
             for item in self._arriving if lots else ():
@@ -537,8 +537,8 @@ class _Amounts:
         self._shipments += len(arrivals.shipments())
         context.check_lots(self._shipments)
         arrivals.close()
-        if quarantined_sources(context):
-            context.moves.hold(taken, context.organization, context.at_ms)
+        for since_ms, cause in quarantined_sources(context).values():
+            context.moves.hold(taken, context.organization, since_ms, cause)
         context.settle()
         context.shipment = None
         return bool(taken and unbacked(context.state, quantity.item_class, context.organization))

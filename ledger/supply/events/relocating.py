@@ -218,6 +218,11 @@ def _raise_bounds(context: EventContext, item: str) -> None:
 def note_corrections(context: EventContext) -> None:
     """Records which lots of other members the event has changed, so that they get an alert.
     Rejects the event if it has taken goods out of its own member's quarantined stock."""
+    for (member, lot), change in context.net_gains.items():
+        if change < 0 and member != context.organization:
+            # Goods that went into the member's own shipment, or to a lender, are not counted yet.
+            amounts = context.corrected.setdefault(member, Tally()).amounts
+            amounts[lot] = amounts.get(lot) or change
     for member, goods in context.corrected.items():
         for lot, change in (*goods.pieces.items(), *goods.amounts.items()):
             if (

@@ -33,7 +33,7 @@ from ledger.supply.events.recounting import (
     review_moved,
 )
 from ledger.supply.events.sources import Source, Sources
-from ledger.supply.holdings import free_at, loose_at
+from ledger.supply.holdings import ended, free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
 
 _ROUNDS_MAX: Final = 2 * DRAWS_MAX
@@ -148,9 +148,15 @@ class _Review:
 
     def _movable(self, count: int) -> int:
         """Returns how much of `count` can leave the unpacked stock without escaping a hold."""
-        place = self._context.state, self._lot, self._member
-        free = free_at(*place) - self._past.card.barred
-        return max(count if free == loose_at(*place) else min(count, free), 0)
+        state, lot, card = self._context.state, self._lot, self._past.card
+        # What a count has written off can make up for the goods that leave.
+        for place in (
+            self._member,
+            *([ended(self._member, "decommissioned")] if card.lost else []),
+        ):
+            if card.barred or free_at(state, lot, place) < loose_at(state, lot, place):
+                count = min(count, free_at(state, lot, self._member) - card.barred)
+        return max(count, 0)
 
     def _improve_all(self) -> None:
         for draw in self._past.card.draws:

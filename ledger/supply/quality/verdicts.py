@@ -31,6 +31,7 @@ from ledger.supply.holdings import (
     in_transit,
     loose_at,
     parts_of,
+    trim_holds,
     within_reach,
 )
 from ledger.supply.naming import is_class, names_in
@@ -42,6 +43,9 @@ from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS
+
+Leaving = dict[str, tuple[int, int | None]]
+"""By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
 
 
 def hold_unmatched(context: EventContext) -> None:
@@ -73,7 +77,8 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     is_open = known is not None or QUARANTINE.get(state, name, context.request.author) is None
     is_loose = context.rule.effect == "observe" and context.action.parent is None
     if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
-        line = HoldLine(context.at_ms, min(millionths(quantity.amount), LOT_MILLIONTHS_MAX))
+        count = min(millionths(quantity.amount), LOT_MILLIONTHS_MAX)
+        line = HoldLine(context.at_ms, count, cause=context.number)
         lines = (*(known.lines if known else ()), line)
         entry = HoldLogEntry(lines) if len(lines) <= HOLD_LINES_MAX else None
     UNMATCHED.put(state, name, context.organization, entry=entry)
@@ -81,18 +86,22 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
 
 def match_reports(context: EventContext) -> None:
     """Narrows the organization's quarantines to the reported quantities, if the event shows that
-    those were unpacked and in stock."""
+    those were unpacked and in stock. Ends the provisional holds that are no longer needed."""
     if not context.action.binding:
         return
     member = context.organization
     named = (each.item_class for each in context.action.quantities)
     for lot in dict.fromkeys([*named, *context.posted]):
-        known = UNMATCHED.get(context.state, lot, member) if is_class(lot) else None
         # A hold on a surplus would vanish with it, and leave the real goods free.
-        if not known or lot in context.unmatched or context.card(member, lot).unverified:
+        if not is_class(lot) or lot in context.unmatched or context.card(member, lot).unverified:
             continue
-        if can_hold(context, lot, *known.lines):
+        if needed := HoldLog(context.state, lot, member).uncovered(context.at_ms):
+            trim_holds(context.state, lot, member, needed)
+        known = UNMATCHED.get(context.state, lot, member)
+        if known and can_hold(context, lot, *known.lines):
             withdraw(context.request, lot)
+            if not has_quarantined(context.state, member, lot):
+                trim_holds(context.state, lot, member, {it.cause or 0: 0 for it in known.lines})
             for line in known.lines:
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
                 context.review(member, lot, line.at_ms)  # Draws can go back now.
@@ -167,24 +176,29 @@ def _can_write_off(context: EventContext, quantity: ClassQuantity) -> bool:
     )
 
 
-def leaving_quarantine(context: EventContext) -> list[str]:
+def leaving_quarantine(context: EventContext) -> Leaving:
     """Returns the lots that a shipping or receiving event moves out of quarantined stock."""
     is_moving = context.rule.effect in {"ship", "receive", "accept"}
-    return quarantined_sources(context) if is_moving else []
+    return quarantined_sources(context) if is_moving else {}
 
 
-def quarantined_sources(context: EventContext) -> list[str]:
+def quarantined_sources(context: EventContext) -> Leaving:
     """Returns the lots that the current event takes from a member's quarantined stock. Only a
     quarantine of the member's whole stock of the lot counts."""
-    return [
-        lot
-        for lot, location in context.moves.sources()
-        if parts_of(location)[2] == "active"
-        and has_quarantined(context.state, parts_of(location)[0], lot)
-    ]
+    found: Leaving = {}
+    for lot, location in context.moves.sources():
+        member, _, status = parts_of(location)
+        if status == "active" and has_quarantined(context.state, member, lot):
+            known = UNMATCHED.get(context.state, lot, member)
+            if known is None or lot in found or context.ships_held:
+                found[lot] = context.at_ms, None
+            else:
+                first = min(known.lines, key=lambda it: it.at_ms)
+                found[lot] = max(context.at_ms, first.at_ms), first.cause
+    return found
 
 
-def hold_lots(context: EventContext, lots: list[str]) -> None:
+def hold_lots(context: EventContext, lots: Leaving) -> None:
     """Quarantines the event's goods that belong to `lots`. The caller passes the lots that are
     leaving a member's quarantined stock, so that the goods stay on hold after they move."""
     if lots:
@@ -197,7 +211,7 @@ def apply_verdict(context: EventContext) -> None:
         _apply(context, None, holds=context.verdict == "hold")
 
 
-def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
+def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
     """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them. If
     `lots` is given, only goods of those lots are affected, and the hold is recorded as a quarantine
     by their custodian."""
@@ -232,7 +246,7 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
             place_hold(context.state, item, bit)
 
 
-def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
+def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
     """Puts the event's unpacked goods without serial numbers on quality hold, or releases them if
     `holds` is false. If `lots` is given, only goods of those lots are affected."""
     action, effect, location = context.action, context.rule.effect, context.organization
@@ -253,7 +267,9 @@ def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: b
     if not holds:
         context.moves.report(amounts, location, context.at_ms, -1)
     elif lots or effect == "ship" or context.now_ms > context.at_ms + LATE_MS:
-        context.moves.hold(amounts, location, context.at_ms)
+        for lot, count in amounts.amounts.items():
+            since_ms, cause = lots[lot] if lots else (context.at_ms, None)
+            context.moves.hold(context.goods(lot, count), location, since_ms, cause)
     else:
         _hold_as_of(context, amounts, context.at_ms)
     context.settle()

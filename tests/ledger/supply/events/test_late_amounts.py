@@ -9,10 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
-from ledger.schema.goods import SupplyCapture
-from ledger.schema.stock import DRAWS_MAX
+from ledger.schema.goods import HOLDING, SupplyCapture
+from ledger.schema.stock import CARD, DRAWS_MAX
 from ledger.state import decoded
-from ledger.supply import cards, timeline
+from ledger.supply import cards, packed_amounts, timeline
+from ledger.supply.amounts import millionths
 from ledger.supply.events import draws, fillings, recounting, sources
 from ledger.supply.holdings import Moves
 from ledger.supply.quality.conditions import DISPOSITIONS
@@ -40,7 +41,7 @@ from tests.ledger.supply.bags import (
     history,
 )
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
-from tests.ledger.supply.quality_harness import quarantine
+from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
 
 ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
@@ -529,15 +530,101 @@ def test_no_order_frees_damaged_goods(chain: SupplyHarness, seed: int) -> None:
             assert usable(chain, member) <= real.total(who) - real.damaged[who], lines
 
 
-def test_a_late_export_of_held_stock_needs_a_release(chain: SupplyHarness) -> None:
-    text = "H shipping 4 outside, H inspecting 10, H inspecting 10"
-    (who, late), (_, hold), (_, release) = begin(chain, text)
-    assert chain.capture(who, replace(hold, disposition="damaged")) == OK
+@pytest.mark.parametrize(
+    "trip",
+    [
+        "H shipping 10 outside, H receiving 10 returned intake",
+        "H dispensing 10, H receiving 10 returned",
+        "H packing case 10, H unpacking case",
+    ],
+)
+def test_a_late_use_of_held_stock_needs_a_release(chain: SupplyHarness, trip: str) -> None:
+    text = f"{trip}, H holding 3, H inspecting 3 conformant, H holding 3"
+    (who, late), back, hold, release, new_hold = begin(chain, text)
+    assert chain.capture(*hold) == OK
     result = chain.capture(who, late)
     assert result.code == "supply.quarantined"
-    assert may_predate_hold(decoded(chain.state), who, {0: late}, result)
-    assert chain.capture(who, replace(release, disposition="sellable_accessible")) == OK
-    assert chain.capture(who, late) == OK
+    assert may_predate_hold(decoded(chain.state), who, {0: late}, result)  # It is not published.
+    assert all(chain.capture(*each).ok for each in (release, (who, late), back, new_hold))
+    assert usable(chain, who) == 7
+
+
+@pytest.mark.parametrize(
+    ("finding", "left"),
+    [
+        ("P storing 4", 4),
+        ("P holding 3", 1),
+        ("P holding 4, P inspecting 1 conformant", 1),
+        ("P holding 4, P shipping 4 returned W, W receiving 4 returned", 0),
+    ],
+)
+def test_a_provisional_hold_ends_without_the_receivers_own(
+    chain: SupplyHarness, finding: str, left: int
+) -> None:
+    text = "H packing case 6, H unpacking case, H shipping 4 P, H holding 5, P receiving 4"
+    packing, late, *rest = begin(chain, f"{text}, {finding}")
+    assert all(chain.capture(*each).ok for each in (packing, *rest, late))
+    assert [usable(chain, MEMBERS[it]) for it in "HPW"] == [1, left, 0]
+
+
+RESENDS = (*COUNTS, "shipping {n} {to}", "void_shipping 2 {to}", "dispensing 2", "destroying 2")
+LIES = (*LOOSE, *CASES, *PALLETS, *ENDINGS, *VOIDS, *RETURNS, *WRITE_OFFS, "holding {n}")
+EXCUSES = (*COUNTS * 2, "decommissioning {n}", "decommissioning {n} unknown", "packing case {n}")
+
+
+@pytest.mark.parametrize("seed", range(campaign.examples(20)))
+def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
+    """Events that never happened come in any order, and some are postdated or reversed."""
+    rng, lines, accepted = Random(seed), list[str](), Story()
+    for kind in rng.choices([*rng.sample(LIES, 8), *(EXCUSES if seed % 2 else RESENDS * 3)], k=40):
+        who, to = rng.choice(["HP", "HP", "PH"])
+        case = rng.choice(CONTAINERS[:2])
+        lines.append(f"{who} {kind}".format(n=rng.randint(1, 10), to=to, case=case))
+    story, has_invented = begin(chain, ", ".join([*lines[:20], "H holding 6", *lines[20:]])), False
+    assert chain.capture(*story.pop(20)) == OK
+    for who, event in rng.sample(story, len(story)):
+        at_ms = event.event_time_ms + rng.choice([0, 0, 0, 60_000])
+        lie = replace(event, event_time_ms=at_ms, may_wait=event.vouched or rng.random() < 0.7)
+        if accepted and rng.random() < 0.1:
+            chain.declare(*accepted.pop(rng.randrange(len(accepted))))
+        elif chain.capture(who, lie).ok:
+            accepted.append((who, lie))
+        found = dict(HOLDING.scan(chain.state))
+        unverified = sum(card.unverified for _, card in CARD.scan(chain.state))
+        amounts = {key: millionths(it.amount) for key, it in found.items() if it.amount}
+        held = {key: millionths(it.held) for key, it in found.items() if it.held}
+        assert sum(amounts.values()) == 10 * 10**6 + unverified
+        free = sum(amounts[it] - held.get(it, 0) for it in amounts if b"destroyed" not in it)
+        has_invented = has_invented or unverified > 0  # A hold can vanish with such goods.
+        assert has_invented or free <= 4 * 10**6
+
+
+def test_a_corrected_guess_takes_no_goods_unnoticed(chain: SupplyHarness) -> None:
+    late, sent, receipt, *rest = begin(
+        chain,
+        "H shipping 1 P, H shipping 3 P, P receiving 3, H packing case 5, H shipping case P, "
+        "P receiving case, P dispensing 3, P shipping case W",
+    )
+    assert all(chain.capture(*each).ok for each in (sent, *rest))
+    # The quarantine keeps the ledger from putting the dispensed bags back into the case at once.
+    assert chain.submit("pharmacy-admin", quarantine(lot())) == chain.capture(*receipt) == OK
+    assert chain.submit("pharmacy-admin", quarantine_lift(lot(), "pharmacy")) == OK
+    assert usable(chain, "pharmacy") == 3
+    assert chain.capture(*late) == OK
+    assert usable(chain, "pharmacy") == 0
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in {it.kind for it in found}
+
+
+def test_a_packing_that_changes_too_much_of_the_past_is_rejected(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    packing, late, emptying = begin(chain, "H packing case 2, H packing case 3, H unpacking case")
+    monkeypatch.setattr(packed_amounts, "PACKED_CHANGES_MAX", 1)
+    assert chain.capture(*packing) == chain.capture(*emptying) == OK
+    assert chain.capture(*late).code == "supply.overtaken"
+    monkeypatch.setattr(packed_amounts, "PACKED_CHANGES_MAX", 2)
+    assert chain.capture(*late) == OK
 
 
 @pytest.mark.parametrize("use", ["P dispensing 10", "P shipping 10 outside"])
@@ -593,6 +680,10 @@ def test_shuffled_mishaps_give_the_true_stock(
         "H shipping 2 returned P, H inspecting 3 damaged",
         "H shipping 10 P, P receiving 8, P inspecting 2 damaged, P destroying 1",
         "H compounding 1, H inspecting 2 damaged, H destroying 1, H stock_taking 8",
+        "H shipping 6 P, P receiving 5, P inspecting 2 damaged, P shipping 1 H, H receiving 1",
+        "H shipping 10 P, P receiving 3, P shipping 2 H, H receiving 2, H inspecting 2 damaged",
+        "H inspecting 6 damaged, H inspecting 6 conformant, H dispensing 8, H stock_taking 2",
+        "H inspecting 6 damaged, H destroying 2, H dispensing 4, H destroying 2, H stock_taking 2",
         "H storing 10, H packing case 4, H inspecting case, H shipping case P",
     ],
 )
@@ -791,6 +882,17 @@ def test_a_reversed_event_does_not_free_damaged_goods(chain: SupplyHarness, excu
     assert all(chain.capture(*each).ok for each in (packing, report, late))
     chain.declare(*late)
     assert usable(chain, "hospital") <= 5
+
+
+@pytest.mark.parametrize("ahead_ms", [0, 60_000])
+@pytest.mark.parametrize("use", ["dispensing {}", "compounding {}", "shipping {} outside"])
+def test_a_count_does_not_free_damaged_goods(chain: SupplyHarness, use: str, ahead_ms: int) -> None:
+    text = f"H inspecting 6 damaged, H {use.format(5)}, H {use.format(4)}, H stock_taking 1"
+    hold, too_much, the_rest, (who, count) = begin(chain, text)
+    count = replace(count, event_time_ms=count.event_time_ms + ahead_ms)
+    assert chain.capture(*hold) == chain.capture(who, count) == OK
+    assert chain.capture(*too_much).code == "supply.quarantined"
+    assert chain.capture(*the_rest) == OK
 
 
 def test_a_shipping_does_not_release_an_earlier_one(chain: SupplyHarness) -> None:
