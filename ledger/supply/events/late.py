@@ -51,6 +51,8 @@ from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
 
+_REPACKED_MAX: Final = 256
+"""How many observed items a late receipt puts back into their containers."""
 _RECEIPTS: Final = ("receive", "accept")
 _ARRIVALS: Final = (*_RECEIPTS, "void")
 _ORDERED: Final = ("pack", "unpack", "ship", *_ARRIVALS, "finish", "use", "transform")
@@ -145,6 +147,19 @@ class Late:
                 self._touch(item)
             if is_emptying or (self._effect == "ship" and item in context.unsettled):
                 self._touch_contents(item, NESTED_LEVELS_MAX)
+            elif self._effect in _RECEIPTS:
+                self._touch_observed(item, NESTED_LEVELS_MAX)
+
+    def _touch_observed(self, container: str, levels: int) -> None:
+        """Touches the contents that seemed to have arrived alone, because they were observed in
+        stock before the receipt of their container was known."""
+        context, inside = self._context, self._context.container(container)
+        if levels and min(inside.scanned_ms, inside.ahead_ms) > context.at_ms:
+            for item in self._timeline.contents(container, context.at_ms) or ():
+                if len(context.unsettled) < _REPACKED_MAX:
+                    if self._timeline.is_observed(item, context.at_ms):
+                        self._touch(item)
+                    self._touch_observed(item, levels - 1)
 
     def _touch_contents(self, container: str, levels: int) -> None:
         """Touches the contents of a container if some have gone farther than the container."""

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
+from ledger.schema.goods import EVENT, IMPLIED, ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
 from ledger.schema.identity import ORGANIZATION
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
@@ -25,9 +25,10 @@ from ledger.supply.events.relocating import (
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
+from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, Move
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, Move, time_of
 
 
 class Course(NamedTuple):
@@ -78,6 +79,7 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
 def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
     for item in context.unsettled:
+        _retract_picks(context, item)
         if was := settle_item(context, item):
             known = SETTLED.get(context.state, context.number, item)
             SETTLED.put(
@@ -96,6 +98,19 @@ def settle(context: EventContext) -> None:
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
         _note_packed(context)
+
+
+def _retract_picks(context: EventContext, item: str) -> None:
+    """Tells traces and recalls that a later observation did not take an item out of a delivery, if
+    the item turns out to have arrived before that."""
+    state, entry = context.state, context.known(item)
+    for number in entry.history.events if entry.dated_ms > context.at_ms else ():
+        implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
+        if implied and implied.packed and event and rule_of(event).effect == "observe":
+            last, around = context.timeline.locate(item, time_of(event))
+            if last and last.effect != "ship" and around:
+                IMPLIED.put(state, number, item, entry=None)
+                add_contents(context, around[0], time_of(event), [item], Tally())
 
 
 def _note_packed(context: EventContext) -> None:

@@ -408,6 +408,14 @@ HISTORIES = {
     "a pack's receipt seems to deliver a voided tote": """
         1 M packing K b, 2 M shipping K W, 4 W receiving K, 3 W shipping K M, 6 W void_shipping K M,
         5 W unpacking K b, 7 W shipping b M, 0 M receiving b""",
+    "a pack's observation overtakes its tote's receipt": """
+        0 M packing K a, 1 M shipping K W, 3 W receiving K, 2 W storing a, 4 W shipping K H""",
+    "an observed pack went to a ward in its tote": """
+        0 M packing P c, 1 M shipping P H, 5 H receiving P, 2 H storing c, 3 H dispensing P,
+        4 H receiving P returned""",
+    "an observation overtakes a change of totes": """
+        3 M packing K a, 0 M packing K b, 1 M shipping K W, 4 W receiving a b, 5 W packing L b,
+        2 W storing b, 6 W shipping L H""",
     "two members void their shippings": """
         0 M shipping a W, 3 M void_shipping a W, 4 M shipping a returned W,
         5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H,
