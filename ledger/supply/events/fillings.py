@@ -282,7 +282,7 @@ def _leave(
 ) -> None:
     """Like `_correct`, for an emptying that left its goods with a customer or a ward."""
     new, line = pair
-    if (line.member, line.status) == (context.organization, "dispensed") and not context.borrowed:
+    if (line.member, line.status) == (context.organization, "dispensed"):
         # What the ward has returned came from another container.
         open_dispensed(context, lot, -gain, spared=container)
     ending = ending_of(context, container, line.status, line.at_ms)
