@@ -117,6 +117,11 @@ class Timeline:
         self._uses.clear()
         self._reads = 0
 
+    def forget(self, item: str) -> None:
+        """Has the history of `item` read again, after one of its moves has changed."""
+        self._moves.pop(item, None)
+        self._places.clear()
+
     def after(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that name `item` itself, oldest first."""
         return [each for each in self._moves_of(item) if each.at_ms > at_ms]
@@ -146,6 +151,12 @@ class Timeline:
                 return max(emptying, *moves), containers
             containers.append(item)
         return None, containers
+
+    def has_arrived_packed(self, item: str, member: str, at_ms: int) -> bool:
+        """Returns True if `member` had received `item` in a container before `at_ms`, and had left
+        it there. Its own receipt at that time is then only a second scan."""
+        last, around = self.locate(item, at_ms - 1)
+        return bool(around and last and last.is_receipt and last.member == member)
 
     def follow(self, move: Move, at_ms: int) -> tuple[Move | None, list[str]]:
         """Returns what `locate` would if `move` were the item's last one."""

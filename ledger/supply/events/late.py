@@ -19,6 +19,7 @@ from ledger.schema.goods import (
     REMARK,
     SETTLED,
     DetourEntry,
+    Receipt,
     RemarkEntry,
     SettledEntry,
 )
@@ -33,6 +34,7 @@ from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     ITEM_COST,
     Place,
+    alert_corrected,
     holder_of,
     move_to,
     overtaken,
@@ -47,12 +49,12 @@ from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.roles import may_hold
+from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
 
 _REPACKED_MAX: Final = 256
-"""How many observed items a late receipt puts back into their containers."""
+"""How many scanned items a late receipt puts back into their containers."""
 _RECEIPTS: Final = ("receive", "accept")
 _ARRIVALS: Final = (*_RECEIPTS, "void")
 _ORDERED: Final = ("pack", "unpack", "ship", *_ARRIVALS, "finish", "use", "transform")
@@ -118,10 +120,16 @@ class Late:
         later = self._later(item)
         if item == self._parent or not self._had(item):
             self._check_order(item)
+        elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
+            item, self._member, self._context.at_ms
+        ):
+            self._pass_over(item)
+            self._remark(item, RemarkEntry("repeated"))
         elif not self._leads_to(item, later):
             self._bridge_gap(item, later)
         elif later:
             self._pass_over(item)
+            self._note_receipt(item)
         elif self._has_left(item, listed):
             self._take_back(item)
         elif self._effect == "pack" and self._context.borrowed:
@@ -130,6 +138,14 @@ class Late:
             last, _ = self._timeline.locate(item, self._context.at_ms)
             if last is not None and last.status != custody(self._context, item).status != "active":
                 raise overtaken()  # The item would come back from its container's later trip.
+
+    def _note_receipt(self, item: str) -> None:
+        """Tells the container that an item has since left about the item's receipt, which that
+        container's own receipt would turn into a second scan."""
+        at_ms = self._context.at_ms
+        around = self._timeline.locate(item, at_ms)[1] if self._effect in _RECEIPTS else []
+        for container in around:
+            self._context.note_inside(container, 0, (Receipt(at_ms, self._member),))
 
     def _touch(self, item: str) -> None:
         """Has an item settled after the event, like the containers that it was in at the time."""
@@ -148,18 +164,22 @@ class Late:
             if is_emptying or (self._effect == "ship" and item in context.unsettled):
                 self._touch_contents(item, NESTED_LEVELS_MAX)
             elif self._effect in _RECEIPTS:
-                self._touch_observed(item, NESTED_LEVELS_MAX)
+                self._touch_scanned(item, NESTED_LEVELS_MAX)
 
-    def _touch_observed(self, container: str, levels: int) -> None:
-        """Touches the contents that seemed to have arrived alone, because they were observed in
-        stock before the receipt of their container was known."""
+    def _touch_scanned(self, container: str, levels: int) -> None:
+        """Touches the contents that seemed to have arrived alone, because they were scanned
+        before the receipt of their container was known."""
         context, inside = self._context, self._context.container(container)
-        if levels and min(inside.scanned_ms, inside.ahead_ms) > context.at_ms:
+        is_scanned = min(inside.scanned_ms, inside.ahead_ms) > context.at_ms
+        if levels and (is_scanned or self._member in self._later_receivers(container)):
             for item in self._timeline.contents(container, context.at_ms) or ():
                 if len(context.unsettled) < _REPACKED_MAX:
-                    if self._timeline.is_observed(item, context.at_ms):
+                    if context.known(item).dated_ms > context.at_ms:
                         self._touch(item)
-                    self._touch_observed(item, levels - 1)
+                    self._touch_scanned(item, levels - 1)
+                elif (entry := context.known(item)).contains or entry.dated_ms > context.at_ms:
+                    for lot in classes_in(context.state, item, entry):
+                        alert_corrected(context, self._member, lot, is_loss=False)
 
     def _touch_contents(self, container: str, levels: int) -> None:
         """Touches the contents of a container if some have gone farther than the container."""

@@ -41,7 +41,7 @@ def pick(
         check_reporting_gap(context, name)
     held = [each for each in chain if context.known(each).holds & HELD_EXCURSION]
     excursion = next(filter(None, (EXCURSION.get(state, each) for each in held)), None)
-    if context.rule.effect == "observe":
+    if context.rule.effect in {"observe", "receive", "accept"}:
         context.note_inside(container, context.at_ms, ())
     found = [custody(context, item) for item in items]
     count_inside(context, around, [(each.item, each.entry) for each in found], -1)

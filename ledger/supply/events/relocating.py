@@ -232,14 +232,15 @@ def note_corrections(context: EventContext) -> None:
             ):
                 raise overtaken()
             if change and member != context.organization:
-                _alert(context, member, lot, is_loss=change < 0)
+                alert_corrected(context, member, lot, is_loss=change < 0)
     # No other member can object to such a pack, which may be a copy of the one that was used.
     for lot in [it for it, count in context.revived.pieces.items() if count > 0]:
         for told in filter(None, (context.organization, manufacturer_of_class(context.state, lot))):
-            _alert(context, told, lot, is_loss=False)
+            alert_corrected(context, told, lot, is_loss=False)
 
 
-def _alert(context: EventContext, member: str, lot: str, *, is_loss: bool) -> None:
+def alert_corrected(context: EventContext, member: str, lot: str, *, is_loss: bool) -> None:
+    """Gives a member the alert `shipment.corrected` for a lot."""
     key = member, lot, context.organization
     old = CORRECTED.get(context.state, *key)
     taken = None if old is None else old.taken

@@ -10,7 +10,18 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EVENT, IMPLIED, ITEM, SETTLED, SHIPMENT, Receipt, SettledEntry
+from ledger.schema.goods import (
+    EVENT,
+    IMPLIED,
+    ITEM,
+    REMARK,
+    SETTLED,
+    SHIPMENT,
+    ImpliedEntry,
+    Receipt,
+    RemarkEntry,
+    SettledEntry,
+)
 from ledger.schema.identity import ORGANIZATION
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
@@ -101,16 +112,24 @@ def settle(context: EventContext) -> None:
 
 
 def _retract_picks(context: EventContext, item: str) -> None:
-    """Tells traces and recalls that a later observation did not take an item out of a delivery, if
-    the item turns out to have arrived before that."""
+    """Notes that a scan did not take an item out of a delivery, if its container turns out to have
+    arrived before that."""
     state, entry = context.state, context.known(item)
     for number in entry.history.events if entry.dated_ms > context.at_ms else ():
         implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
-        if implied and implied.packed and event and rule_of(event).effect == "observe":
-            last, around = context.timeline.locate(item, time_of(event))
-            if last and last.effect != "ship" and around:
-                IMPLIED.put(state, number, item, entry=None)
-                add_contents(context, around[0], time_of(event), [item], Tally())
+        remark = REMARK.get(state, number, item)
+        is_out = remark.kind == "passed" if remark else implied and implied.packed
+        if not (is_out and event):
+            continue
+        effect, at_ms = rule_of(event).effect, time_of(event)
+        is_receipt = effect in {"receive", "accept"} and event.before is None
+        if (is_receipt or effect == "observe") and context.now_ms <= event.recorded_ms + LATE_MS:
+            last, around = context.timeline.locate(item, at_ms - 1)
+            if around and last and last.effect != "ship" and last.member == event.organization:
+                IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))
+                REMARK.put(state, number, item, entry=RemarkEntry("repeated"))
+                context.timeline.forget(item)
+                add_contents(context, around[0], at_ms, [item], Tally())
 
 
 def _note_packed(context: EventContext) -> None:

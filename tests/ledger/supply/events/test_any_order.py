@@ -4,6 +4,7 @@ Three packs and three totes go back and forth among three members, so that most 
 same goods. A history is a list of lines such as "M shipping K H", in the order of their times.
 """
 
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -86,6 +87,8 @@ class World:
         if scanned:  # The receiver scans only the contents, and throws the tote away.
             self._retired.add(item)
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+        elif self._children(item) and self._random.random() < 0.2:  # It scans both.
+            self.lines.append(f"{receiver} receiving {self._children(item)[0]}{mark}")
 
     def _void(self, item: str) -> None:
         receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
@@ -215,7 +218,7 @@ class Gateways:
         found = self._chain.custody(pack(name))
         is_used = found.status == "active" and bool(found.outer.uses)
         is_held = found.status == "active" and bool(found.holds)
-        place = found.custodian, found.shipment, found.status
+        place = found.custodian, found.shipment is not None, found.status
         return (*place, is_used, is_held, moves), found.containers[:1]
 
     def recalled(self, name: str) -> set[int]:
@@ -241,6 +244,40 @@ def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None 
         assert not given or in_order.recalled(name) == given[name], (name, lines)
         # No event reports that a tote was thrown away, so a pack may still be listed in one.
         assert not tote or found_tote == tote, (name, lines, order)
+
+
+@pytest.mark.parametrize(
+    ("start", "shuffled"),
+    [
+        ("M shipping K H", "H receiving K, H receiving a, H dispensing K"),
+        ("M shipping K W", "W receiving K, W receiving a b, W shipping K H, H dispensing a"),
+        ("M shipping K W", "W receiving K, W receiving a, W shipping K H, H dispensing K"),
+        (
+            "M packing P K, M shipping P W",
+            "W receiving P, W receiving K, W receiving a, W shipping P outside",
+        ),
+    ],
+)
+def test_packs_stay_in_a_received_tote_if_they_are_received_too(start: str, shuffled: str) -> None:
+    lines = f"M packing K a b, {start}, {shuffled}".split(", ")
+    known = len(lines) - len(shuffled.split(", "))
+    for order in permutations(range(known, len(lines))):
+        check(lines, [*range(known), *order])
+
+
+@pytest.mark.parametrize(("count", "is_warned"), [(250, False), (1000, True)])
+def test_a_late_receipt_warns_if_it_cannot_repack_everything(
+    chain: SupplyHarness, count: int, is_warned: bool
+) -> None:
+    packs, tote, at_ms = [pack(str(it)) for it in range(count)], ITEMS["K"], chain.timestamp_ms - 9
+    assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
+    assert chain.pack("manufacturer", tote, *packs, event_time_ms=at_ms + 1).ok
+    assert chain.ship("manufacturer", "hospital", tote, event_time_ms=at_ms + 2).ok
+    assert chain.receive("hospital", *packs, event_time_ms=at_ms + 4).ok
+    assert chain.receive("hospital", tote, event_time_ms=at_ms + 3).ok
+    found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
+    assert any(it.kind == "shipment.corrected" for it in found) == is_warned
+    assert all(chain.custody(it).containers for it in packs) != is_warned
 
 
 @budget(8)
@@ -416,6 +453,9 @@ HISTORIES = {
     "an observation overtakes a change of totes": """
         3 M packing K a, 0 M packing K b, 1 M shipping K W, 4 W receiving a b, 5 W packing L b,
         2 W storing b, 6 W shipping L H""",
+    "a pack's receipt overtakes a change of totes": """
+        0 M packing K b, 1 M shipping K H, 3 M void_shipping K H, 4 M unpacking K b,
+        5 M packing P b, 6 M shipping P H, 7 H receiving P, 2 H receiving b, 8 H dispensing P""",
     "two members void their shippings": """
         0 M shipping a W, 3 M void_shipping a W, 4 M shipping a returned W,
         5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H,
