@@ -135,9 +135,17 @@ class Late:
         elif self._effect == "pack" and self._context.borrowed:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return and self._context.action.may_wait:
-            last, _ = self._timeline.locate(item, self._context.at_ms)
-            if last is not None and last.status != custody(self._context, item).status != "active":
-                raise overtaken()  # The item would come back from its container's later trip.
+            self._check_return(item)
+
+    def _check_return(self, item: str) -> None:
+        """Lets a return wait if it would bring an item back from its container's later trip."""
+        last, _ = self._timeline.locate(item, self._context.at_ms)
+        found = custody(self._context, item)
+        if last is None:
+            return
+        is_sent_on = found.shipment is not None and found.custodian == self._member != last.member
+        if is_sent_on or last.status != found.status != "active":
+            raise overtaken()
 
     def _note_receipt(self, item: str) -> None:
         """Tells the container that an item has since left about the item's receipt, which that

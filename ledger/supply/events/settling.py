@@ -145,6 +145,10 @@ def _note_packed(context: EventContext) -> None:
     for name in (parent, *custody(context, parent).containers) if times else ():
         inside = context.container(name)
         context.save_container(name, replace(inside, ahead_ms=max(inside.ahead_ms, *times)))
+    for item in context.passed:  # The container's receipt may show that this was a second scan.
+        for move in context.timeline.after(item, context.at_ms)[:1]:
+            if move.is_receipt:
+                context.note_inside(parent, move.at_ms, ())
 
 
 def settle_missing(context: EventContext) -> None:

@@ -249,6 +249,10 @@ def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None 
 @pytest.mark.parametrize(
     ("start", "shuffled"),
     [
+        (
+            "M shipping K returned W",
+            "W receiving K returned, W receiving a returned, W shipping K H",
+        ),
         ("M shipping K H", "H receiving K, H receiving a, H dispensing K"),
         ("M shipping K W", "W receiving K, W receiving a b, W shipping K H, H dispensing a"),
         ("M shipping K W", "W receiving K, W receiving a, W shipping K H, H dispensing K"),
