@@ -154,6 +154,9 @@ async def check_return(event: Event, action: SupplyCapture, exports: Exports) ->
     sources = set(glns_of(event.sources))
     for item in names_in(action.items) if action.parent is None else (action.parent,):
         async for export, _ in exports(item):
+            is_earlier = export is not None and event.event_time_ms < export.event_time_ms
+            if is_earlier and action.may_wait and not action.vouched:
+                continue  # A member has returned the item, and it was sold only afterward.
             if export is None or sources.isdisjoint(glns_of(export.destinations)):
                 raise InvalidMessage("return.other_partner", "sourceList", _OTHER_PARTNER)
     for quantity in action.quantities if action.vouched and action.parent is None else ():

@@ -41,7 +41,7 @@ from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
-from ledger.supply.events.receiving import Arrivals
+from ledger.supply.events.receiving import Arrivals, explain_surplus
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
@@ -420,6 +420,8 @@ class _Amounts:
         context = self._context
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
+            if context.rule.effect == "ship" and not context.action.may_wait:
+                explain_surplus(context, name)
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
             if self._had_enough(quantity):

@@ -603,9 +603,12 @@ class Late:
         inside = [each for each in inside if each.containers[:1] == (container,)]
         if len(inside) != context.container(container).children:
             raise overtaken()
+        # A receipt by any other member belongs to a trip that the ledger does not know yet.
+        holders = {holder_of(context, custody(context, outer))}
+        holders = holders.union(self._timeline.holders(outer, context.at_ms)) - {self._member}
         for found in inside:
             item, later = found.item, self._timeline.after(found.item, context.at_ms)
-            if any(each.is_receipt and each.member != self._member for each in later):
+            if any(each.is_receipt and each.member in holders for each in later):
                 there = place_of(context, outer)
                 if there.packed is not None:
                     there = there._replace(packed=packed_in(context, there.packed.container))

@@ -467,6 +467,18 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
                 left -= part
 
 
+def explain_surplus(context: EventContext, lot: str) -> None:
+    """Assumes that the surplus of the member's latest count came from deliveries whose receipts it
+    has not reported. Otherwise, it could never ship those goods."""
+    member = context.organization
+    card = context.card(member, lot)
+    counts, left = [it.at_ms for it in card.lines if it.counted is not None], card.unverified
+    for number, shipped_ms, count in deliveries(context, member, lot) if counts and left else ():
+        if shipped_ms <= counts[-1] and (part := min(count, left)):
+            imply_arrival(context, lot, number, counts[-1], part)
+            left -= part
+
+
 def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, count: int) -> None:
     """Books that `count` millionths of shipment `number` arrived at `at_ms` without a receipt. A
     negative `count` takes that back, unless a receipt has confirmed it."""

@@ -108,7 +108,8 @@ async def test_a_recall_finds_everyone_who_physically_got_the_goods(
     assert any(history.reached.values())
 
 
-@pytest.mark.parametrize("number", range(campaign.rounds(3)))
+# In history 13, a member counts a delivery whose receipt it does not report, and then ships it.
+@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(3)), 13}))
 async def test_an_honest_history_without_implied_steps_is_accepted(
     market: Market, number: int
 ) -> None:
@@ -179,7 +180,8 @@ async def check_reality(market: Market, history: History) -> None:
 
 @with_grace_period
 @pytest.mark.parametrize("order", [lagging, shuffled])
-@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+# In history 6, a member's return arrives after the pack's sale to an outside customer.
+@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(2)), 6}))
 async def test_the_order_of_arrival_does_not_matter(
     market: Market, number: int, order: Order
 ) -> None:

@@ -460,6 +460,10 @@ HISTORIES = {
     "a pack's receipt overtakes a change of totes": """
         0 M packing K b, 1 M shipping K H, 3 M void_shipping K H, 4 M unpacking K b,
         5 M packing P b, 6 M shipping P H, 7 H receiving P, 2 H receiving b, 8 H dispensing P""",
+    "the return of a case's packs overtakes its trip on a pallet": """
+        1 M packing K a b, 7 M packing P K, 2 M packing P c, 3 M shipping P W, 4 W receiving P,
+        8 W unpacking P K, 9 W shipping K returned M, 0 M receiving a b returned, 5 W shipping P H,
+        6 H receiving P""",
     "two members void their shippings": """
         0 M shipping a W, 3 M void_shipping a W, 4 M shipping a returned W,
         5 W receiving a returned, 6 W shipping a H, 2 W void_shipping a H, 1 W shipping a H,
