@@ -204,6 +204,18 @@ class Timeline:
                 return bool(last and is_next and last.allows(move))
         return False
 
+    def contradicted(self, item: str, number: int) -> Move | None:
+        """Returns another member's shipping that was accepted before the late event `number`, if
+        that member turns out not to have had `item`."""
+        moves = self._moves_of(item)
+        late = next((it for it in moves if it.number == number), None)
+        for move in moves:
+            if late and move > late and move.number < number and move.effect == "ship":
+                last, _ = self.locate(item, move.at_ms - 1)
+                if move.member != late.member and last and not last.allows(move):
+                    return move
+        return None
+
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
         return self.has_later(item, at_ms, lambda it: rule_of(it).effect == "observe")

@@ -130,6 +130,7 @@ class Late:
         elif later:
             self._pass_over(item)
             self._note_receipt(item)
+            self._note_rival(item, later)
         elif self._has_left(item, listed):
             self._take_back(item)
         elif self._effect == "pack" and self._context.borrowed:
@@ -146,6 +147,14 @@ class Late:
         is_sent_on = found.shipment is not None and found.custodian == self._member != last.member
         if is_sent_on or last.status != found.status != "active":
             raise overtaken()
+
+    def _note_rival(self, item: str, later: list[Move]) -> None:
+        """Raises an alert if the event takes an item out of a container from which another member
+        has shipped it since. That was a copy, unless further events show how it got there."""
+        context = self._context
+        rivals = [it for it in later if it.effect == "ship" and it.member != self._member]
+        if rivals and self._effect == "unpack":
+            DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
 
     def _note_receipt(self, item: str) -> None:
         """Tells the container that an item has since left about the item's receipt, which that

@@ -40,6 +40,7 @@ from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.cards import balance_of, card_of
 from ledger.supply.custody import custody_of, lot_for
+from ledger.supply.events.steps import rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
@@ -278,14 +279,20 @@ def _detours(view: View, after: bytes) -> Found:
             yield key, ()
             continue
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
-        is_party = view.member in {sender, event.receiver, maker} or _is_regulator(view)
+        is_unpacking = rule_of(event).effect == "unpack"
+        rival = Timeline(state).contradicted(item, entry.event) if is_unpacking else None
+        # Either member may be lying, so the alert names both.
+        named = (sender, rival.member) if rival else (sender,)
+        is_party = view.member in {*named, event.receiver, maker} or _is_regulator(view)
         is_party = is_party or may_hold(state, found.outer, view.member)
-        is_open_trip = is_party and not Timeline(state).is_bridged(item, entry.event)
+        is_open_trip = is_party and (
+            rival if is_unpacking else not Timeline(state).is_bridged(item, entry.event)
+        )
         subject = found.entry.lot or item
-        alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (sender, item))
+        alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (*named, item))
         yield key, (alert,) if is_open_trip else ()
         # Reading the item's history counts toward the page's limit.
-        yield from [(key, ())] * (LOOK_BACK_MAX if is_party else 0)
+        yield from [(key, ())] * (LOOK_BACK_MAX if is_party or is_unpacking else 0)
 
 
 def _expired(view: View, after: bytes) -> Found:

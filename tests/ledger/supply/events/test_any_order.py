@@ -284,6 +284,19 @@ def test_a_late_receipt_warns_if_it_cannot_repack_everything(
     assert all(chain.custody(it).containers for it in packs) != is_warned
 
 
+def test_shipping_a_pack_that_was_never_in_the_case_raises_an_alert(chain: SupplyHarness) -> None:
+    item, tote, at_ms = ITEMS["a"], ITEMS["K"], chain.timestamp_ms - 9
+    assert chain.commission("manufacturer", item, pack("b"), event_time_ms=at_ms).ok
+    assert chain.pack("manufacturer", tote, item, pack("b"), event_time_ms=at_ms + 1).ok
+    assert chain.ship("manufacturer", "wholesaler", tote, event_time_ms=at_ms + 3).ok
+    assert chain.ship("wholesaler", "hospital", item, event_time_ms=at_ms + 4).ok
+    assert chain.unpack("manufacturer", tote, item, event_time_ms=at_ms + 2).ok
+    for member in (*MEMBERS.values(), "regulator"):
+        found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+        named = [it.details for it in found if it.kind == "shipment.unbacked"]
+        assert named == [("manufacturer", "wholesaler", item)], member
+
+
 @budget(8)
 @given(seed=st.integers(0, 2**32), length=st.sampled_from((15, 25)))
 def test_generated_histories_in_any_order(seed: int, length: int) -> None:
