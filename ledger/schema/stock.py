@@ -87,13 +87,13 @@ class RouteLogEntry(Record, frozen=True):
 
 class HoldLine(Record, frozen=True):
     """A `change` in the unpacked amount that is on hold, in millionths. If the holds came to more
-    than there was at that time, `limit` is the whole unpacked amount. `cause` is the number of the
-    event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`)."""
+    than there was at that time, `limit` is the whole unpacked amount. `caused_by` is the number of
+    the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`)."""
 
     at_ms: Milliseconds
     change: int
     limit: Unsigned | None = None
-    cause: Unsigned | None = None
+    caused_by: Unsigned | None = None
 
 
 class HoldLogEntry(Record, frozen=True):

@@ -31,22 +31,24 @@ class HoldLog:
     def held(self, *more: HoldLine) -> int:
         """Returns the amount that is on hold, or that would be with `more` lines. These replace the
         provisional holds that they have caused."""
-        causes = {it.cause for it in more} - {None}
-        lines = [it for it in self._lines if it.cause not in causes]
+        causes = {it.caused_by for it in more} - {None}
+        lines = [it for it in self._lines if it.caused_by not in causes]
         return _total(sorted([*lines, *more], key=lambda it: it.at_ms))
 
     def uncovered(self, since_ms: int) -> dict[int, int]:
         """Returns the most that the provisional holds of each cause must still cover elsewhere.
         Omits those that no event from `since_ms` on can have changed."""
         limits = (it for it in self._lines if it.limit is not None and it.at_ms >= since_ms)
-        return {it.cause: self._cut_off(it.cause) for it in limits if it.cause is not None}
+        return {
+            it.caused_by: self._cut_off(it.caused_by) for it in limits if it.caused_by is not None
+        }
 
     def _cut_off(self, cause: int) -> int:
         """Returns by how much the holds exceed the limit with `cause`, and the later limits."""
         held, cut, has_begun = 0, 0, False
         for line in self._lines:
-            has_begun = has_begun or line.cause == cause
-            held = held if line.cause == cause else max(held + line.change, 0)
+            has_begun = has_begun or line.caused_by == cause
+            held = held if line.caused_by == cause else max(held + line.change, 0)
             if line.limit is not None and held > line.limit:
                 cut += held - line.limit if has_begun else 0
                 held = line.limit
@@ -60,7 +62,7 @@ class HoldLog:
     def provisional(self) -> list[HoldLine]:
         """Returns the provisional holds, except those that a release may have been meant for."""
         latest = takewhile(lambda it: it.change >= 0, reversed(self._lines))
-        return [it for it in latest if it.cause is not None and it.change]
+        return [it for it in latest if it.caused_by is not None and it.change]
 
     def reduce(self, line: HoldLine, count: int) -> None:
         """Takes `count` off a provisional hold."""

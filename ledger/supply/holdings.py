@@ -152,11 +152,11 @@ def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) ->
             continue
         log = HoldLog(state, lot, location)
         for line in log.provisional():
-            if line.cause in needed:
-                kept = min(line.change, needed[line.cause])
+            if line.caused_by in needed:
+                kept = min(line.change, needed[line.caused_by])
                 log.reduce(line, line.change - kept)
                 # Goods that another hold covers too do not count.
-                needed[line.cause] -= min(kept, log.held() - log.held(replace(line, change=0)))
+                needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
         held = amount_of(log.held(), entry.held.unit)
         put_holding(state, lot, location, replace(entry, held=held))
 
@@ -256,7 +256,7 @@ class Moves:
         provisional and so has a `cause`."""
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
-            self._holds[item_class, location] = HoldLine(at_ms, count, cause=cause)
+            self._holds[item_class, location] = HoldLine(at_ms, count, caused_by=cause)
 
     def report(self, tally: Tally, location: str, at_ms: int, sign: int) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
@@ -386,7 +386,7 @@ class Moves:
             gone += log.detach(log.held() - staying)
             if (excess := log.held() - staying) > 0:
                 log.append(limit)
-                gone.append(HoldLine(since_ms, excess, cause=limit.cause))
+                gone.append(HoldLine(since_ms, excess, caused_by=limit.caused_by))
         return gone
 
     def _add_holds(

@@ -78,7 +78,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     is_loose = context.rule.effect == "observe" and context.action.parent is None
     if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
         count = min(millionths(quantity.amount), LOT_MILLIONTHS_MAX)
-        line = HoldLine(context.at_ms, count, cause=context.number)
+        line = HoldLine(context.at_ms, count, caused_by=context.number)
         lines = (*(known.lines if known else ()), line)
         entry = HoldLogEntry(lines) if len(lines) <= HOLD_LINES_MAX else None
     UNMATCHED.put(state, name, context.organization, entry=entry)
@@ -101,7 +101,7 @@ def match_reports(context: EventContext) -> None:
         if known and can_hold(context, lot, *known.lines):
             withdraw(context.request, lot)
             if not has_quarantined(context.state, member, lot):
-                trim_holds(context.state, lot, member, {it.cause or 0: 0 for it in known.lines})
+                trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
             for line in known.lines:
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
                 context.review(member, lot, line.at_ms)  # Draws can go back now.
@@ -194,7 +194,7 @@ def quarantined_sources(context: EventContext) -> Leaving:
                 found[lot] = context.at_ms, None
             else:
                 first = min(known.lines, key=lambda it: it.at_ms)
-                found[lot] = max(context.at_ms, first.at_ms), first.cause
+                found[lot] = max(context.at_ms, first.at_ms), first.caused_by
     return found
 
 
