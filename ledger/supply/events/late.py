@@ -130,7 +130,7 @@ class Late:
         elif later:
             self._pass_over(item)
             self._note_receipt(item)
-            self._note_rival(item, later)
+            self._note_contradiction(item, later)
         elif self._has_left(item, listed):
             self._take_back(item)
         elif self._effect == "pack" and self._context.borrowed:
@@ -148,17 +148,17 @@ class Late:
         if is_sent_on or last.status != found.status != "active":
             raise overtaken()
 
-    def _note_rival(self, item: str, later: list[Move]) -> None:
+    def _note_contradiction(self, item: str, later: list[Move]) -> None:
         """Raises an alert if the event takes an item out of a container from which another member
         has shipped it since. That was a copy, unless further events show how it got there."""
         context = self._context
-        rivals = [it for it in later if it.effect == "ship" and it.member != self._member]
-        if rivals and self._effect == "unpack":
+        is_shipped = any(it.effect == "ship" and it.member != self._member for it in later)
+        if is_shipped and self._effect == "unpack":
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
 
     def _note_receipt(self, item: str) -> None:
-        """Tells the container that an item has since left about the item's receipt, which that
-        container's own receipt would turn into a second scan."""
+        """Notes an item's receipt on the containers that it was in at the time. If a container's
+        own receipt arrives later, the item's receipt becomes a second scan."""
         at_ms = self._context.at_ms
         around = self._timeline.locate(item, at_ms)[1] if self._effect in _RECEIPTS else []
         for container in around:

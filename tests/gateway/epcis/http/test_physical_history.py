@@ -1,8 +1,10 @@
 """Property tests that compare the ledger with what physically happened, however it was reported
 (invariant 14 in docs/ledger.md)."""
 
+from bisect import insort
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
@@ -211,8 +213,10 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
     alerts = (await read(market, HOSPITAL, "supply/alerts"))["alerts"]
     accepted = {tuple(it["details"][-2:]) for it in alerts if it["kind"] == "shipment.unbacked"}
     assert await attempts(market) | accepted == {(WHOLESALER, pack) for pack in frauds}
-    if not accepted:  # An accepted fraud stays in its pack's trace.
-        await check_reality(market, history)
+    for _, pack in accepted:  # An accepted fraud stays in its pack's trace.
+        claimed = datetime.fromisoformat(frauds[pack].event["eventTime"])
+        insort(history.journeys[pack], round(claimed.timestamp() * 1000))
+    await check_reality(market, history)
 
 
 @pytest.mark.parametrize("number", range(campaign.rounds(2)))

@@ -218,7 +218,9 @@ class Gateways:
         found = self._chain.custody(pack(name))
         is_used = found.status == "active" and bool(found.outer.uses)
         is_held = found.status == "active" and bool(found.holds)
-        place = found.custodian, found.shipment is not None, found.status
+        # A shipment's number depends on the order of arrival, but its time does not.
+        shipping = None if found.shipment is None else items.event(state, found.shipment)
+        place = found.custodian, shipping and shipping.event_time_ms - self._start_ms, found.status
         return (*place, is_used, is_held, moves), found.containers[:1]
 
     def recalled(self, name: str) -> set[int]:
